@@ -12,6 +12,7 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable, Collection
+from typing import Final
 
 import trio
 
@@ -22,6 +23,10 @@ from coord.security.certificates import matches_host, name_to_check
 from coord.security.tls_context import ReloadingContext, create_client_context, create_server_context
 from coord.server.network.member_names import Resolver
 from coord.server.network.tls_layer import HANDSHAKE_RECORD, TlsLayer
+
+_CLOSED: Final = "the peer aborted the TLS handshake, which may have timed out"
+_SETTINGS_HINT: Final = "if this persists while the peer runs, check that it has sslQuorum or portUnification"
+"""Only for outgoing connections: a peer that has begun a TLS handshake has the right settings."""
 
 
 class TlsStream(trio.abc.Stream):
@@ -103,8 +108,8 @@ class MemberTls:
         context, name = self._connecting.at(self._seconds()), name_to_check(host)
         layer = TlsLayer(context, server_side=False, server_hostname=name)
         with trio.move_on_after(PEER_HANDSHAKE_SECONDS):
-            return await _complete_tls_handshake(TlsStream(stream, layer))
-        raise PeerRejected("the peer did not answer with TLS; check that it has sslQuorum or portUnification")
+            return await _complete_tls_handshake(TlsStream(stream, layer), f"{_CLOSED}; {_SETTINGS_HINT}")
+        raise PeerRejected(f"the TLS handshake timed out; {_SETTINGS_HINT}")
 
     async def accept(self, stream: trio.SocketStream) -> trio.abc.Stream:
         """Accept TLS, or plaintext (see `rejection_reason`), as the peer chooses. Raises `PeerRejected`."""
@@ -114,7 +119,7 @@ class MemberTls:
             first = await stream.socket.recv(1, socket.MSG_PEEK)
             if first == bytes([HANDSHAKE_RECORD]):
                 layer = TlsLayer(self._accepting.at(self._seconds()), server_side=True)
-                return await _complete_tls_handshake(TlsStream(stream, layer))
+                return await _complete_tls_handshake(TlsStream(stream, layer), _CLOSED)
             return stream
         raise PeerRejected("the handshake timed out")
 
@@ -163,12 +168,12 @@ class MemberTls:
         return False
 
 
-async def _complete_tls_handshake(stream: TlsStream) -> TlsStream:
+async def _complete_tls_handshake(stream: TlsStream, closed_reason: str) -> TlsStream:
+    """Raises `PeerRejected`, with `closed_reason` if the peer closes the connection without a TLS alert."""
     try:
         await stream.do_handshake()
     except trio.BrokenResourceError as error:
         if isinstance(error.__cause__, ssl.SSLError):
             raise PeerRejected(str(error)) from None
-        reason = "the peer aborted the TLS handshake; check that it has sslQuorum or portUnification"
-        raise PeerRejected(reason) from None
+        raise PeerRejected(closed_reason) from None
     return stream

@@ -113,6 +113,47 @@ async def test_a_peer_with_a_wrong_certificate_is_rejected(certificates, caplog,
         assert ensemble.members[3].peer.leader is None
 
 
+@pytest.fixture
+def member_tls(certificates):
+    config = replace(configs_of(2)[1], quorum_tls=certificates(), ssl_quorum=True)
+    return MemberTls(config, trio.current_time)
+
+
+async def test_a_handshake_without_an_answer_is_reported_as_a_timeout(autojump_clock, member_tls):
+    ours, _ = trio.testing.memory_stream_pair()
+    with pytest.raises(PeerRejected, match=r"^the TLS handshake timed out; if this persists"):
+        await member_tls.connect(ours, "127.0.0.1")
+
+
+async def test_an_opener_learns_that_the_acceptor_may_have_timed_out(member_tls):
+    ours, theirs = trio.testing.memory_stream_pair()
+    await theirs.send_eof()
+    with pytest.raises(PeerRejected, match="may have timed out; if this persists"):
+        await member_tls.connect(ours, "127.0.0.1")
+
+
+async def test_an_acceptor_does_not_blame_the_settings_of_an_opener_that_timed_out(
+    autojump_clock, member_tls
+):
+    opener, acceptor = (trio.SocketStream(sock) for sock in trio.socket.socketpair())
+    async with opener:
+        with pytest.raises(PeerRejected):
+            await member_tls.connect(opener, "127.0.0.1")
+    async with acceptor:
+        with pytest.raises(PeerRejected, match=r"may have timed out$"):
+            await member_tls.accept(acceptor)
+
+
+@pytest.mark.slow
+async def test_an_opener_gets_a_hint_if_the_acceptor_has_no_tls(member_tls):
+    config = configs_of(2)[2]
+    async with running_ensemble({2: config}):
+        stream = await trio.open_tcp_stream("127.0.0.1", config.own_line.election_port)
+        async with stream:
+            with pytest.raises(PeerRejected, match="check that it has sslQuorum or portUnification"):
+                await member_tls.connect(stream, "127.0.0.1")
+
+
 @pytest.mark.slow
 async def test_a_client_certificate_does_not_admit_a_member(certificates, caplog):
     """It fails whichever host its owner claims to have."""

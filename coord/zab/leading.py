@@ -254,7 +254,7 @@ class Leading:
         if self.established:
             if peer.quorum.reached(peer.flapping.members(peer.ticks, timing)):
                 peer.abstain()
-            elif not self._has_active_quorum():
+            elif not self.has_active_quorum():
                 peer.start_election()
         elif self._ticks - self._step_began >= (
             timing.join_timeout if self._quorum_has_epoch() else 2 * timing.handshake_timeout
@@ -289,7 +289,7 @@ class Leading:
             # received `TransferLeadership`, so this member can now follow it, too.
             if link.member == self._successor:
                 self._peer.follow(self._successor)
-        elif self.established and not self._has_active_quorum():
+        elif self.established and not self.has_active_quorum():
             self._peer.start_election()
 
     def link_active(self, link: Link) -> None:
@@ -486,14 +486,22 @@ class Leading:
         voting = [learner.member for learner in learners if learner.has_vote]
         return self._peer.quorum.reached([*voting, self._peer.my_id])
 
-    def _has_active_quorum(self) -> bool:
+    def has_active_quorum(self) -> bool:
+        """Whether this member and the synchronized followers that have a vote form a quorum."""
         return self._are_quorum(
             learner for learner in self.learners.values() if learner.phase is LearnerPhase.ACTIVE
         )
 
     def _quorum_has_epoch(self) -> bool:
-        """Whether the epoch was sent to a quorum that is still connected, even if their disks are slow."""
-        return self.epoch > 0 and self._are_quorum(self.learners.values())
+        """Whether the epoch was sent to a quorum that is still connected and can agree on it, even if their
+        disks are slow."""
+        return self.epoch > 0 and self._are_quorum(filter(self._can_support_epoch, self.learners.values()))
+
+    def _can_support_epoch(self, learner: Learner) -> bool:
+        """Return False if the epoch still needs a quorum, and the follower's `AckEpoch` has not counted. The
+        follower has then accepted the epoch on an earlier link, whose acknowledgement was lost."""
+        has_answered = learner.phase is LearnerPhase.WAITING
+        return self._epoch_agreed or not has_answered or learner.member in self._epoch_acks
 
     def _on_join_timeout(self) -> None:
         """Handle a step of discovery or synchronization that has timed out. Step down, unless a quorum is

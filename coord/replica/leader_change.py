@@ -5,7 +5,8 @@
 2. `leaderless_tick`: without a leader, clients get no replies. After a while they are disconnected, so that
    they try other members, or are served read-only.
 3. `is_ready`: there is a leader, and this member has applied its whole history. A member that is the leader
-   itself first logs any missing `InitialEntries` (the password key, options and member list).
+   itself first logs any missing `InitialEntries` (the password key, options and member list). A recovering
+   voter first waits for its vote, because operators stop the next member as soon as this one serves.
 4. `join`: a follower reports its sessions to the leader, and a leader starts to expire sessions. The member
    then resends all pending requests. This is safe, because they are not in the new leader's history and no
    earlier leader can commit them any more.
@@ -79,9 +80,11 @@ class LeaderChange:
 
     def is_ready(self, *, has_unapplied_commits: bool) -> bool:
         """Whether this member has applied the leader's history and the initial entries, of which a follower
-        checks only the key (`secret`)."""
+        checks only the key (`secret`). A voter must also have its vote."""
         role, machine = self.context.peer.role, self.context.machine
         if not isinstance(role, (Leading, Following)) or not role.established:
+            return False
+        if self.context.peer.status().lacks_vote:
             return False
         must_wait = isinstance(role, Leading) and has_unapplied_commits  # a follower may lag for a long time
         if machine.zxid < role.joined_zxid or must_wait:

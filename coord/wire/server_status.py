@@ -6,6 +6,7 @@ Anything may be listening on the port, so garbage is not an error: a missing or 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from math import isfinite
 from typing import Final
@@ -13,6 +14,8 @@ from typing import Final
 TEXT_CHARACTERS_MAX: Final = 100
 STOPPED_FIELD: Final = "Stopped serving"
 """The line of `srvr` in which a joined member says why it has stopped."""
+WITHOUT_VOTE_FIELD: Final = "Members without a vote"
+"""The line of `srvr` in which a member that is not serving lists the recovering voters, as ``2,3``."""
 REASON_CHARACTERS_MAX: Final = 400
 UNREACHABLE = "silent"
 WAITING = "waiting"
@@ -75,7 +78,7 @@ def parse_status(srvr: str, mntr: str = "", error: str = "") -> ServerStatus:
             disk_problem
             or (stopped and f"it has stopped serving: {stopped}")
             or _text(metrics.get("zk_waiting_reason"), REASON_CHARACTERS_MAX)
-            or "it has no leader, or is still synchronizing with it"
+            or _reason_without_mntr(fields.get(WITHOUT_VOTE_FIELD, ""))
         )
         if not srvr and not mntr:
             return ServerStatus(UNREACHABLE, reason=error or None)
@@ -99,6 +102,18 @@ def parse_status(srvr: str, mntr: str = "", error: str = "") -> ServerStatus:
         voters=voters,
         spare_voters=_spare_voters(metrics),
     )
+
+
+def describe_missing_votes(members: Sequence[int]) -> str:
+    ids = ", ".join(map(str, members))
+    return f"member {ids} has no vote" if len(members) == 1 else f"members {ids} have no vote"
+
+
+def _reason_without_mntr(without_vote: str) -> str:
+    reason = "it has no leader, or is still synchronizing with it"
+    numbers = map(_number, without_vote[:TEXT_CHARACTERS_MAX].split(","))
+    members = [number for number in numbers if number is not None]
+    return f"{reason}; {describe_missing_votes(members)}" if members else reason
 
 
 def parse_mntr(answer: str) -> dict[str, str]:

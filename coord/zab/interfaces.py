@@ -173,6 +173,8 @@ class PeerStatus(NamedTuple):
     """Whether this member has no history and has never accepted an epoch."""
     may_vote: bool
     """Whether this member's vote may count, which it does not while it is recovering from an empty disk."""
+    lacks_vote: bool
+    """Whether this member is a voter of the current configuration, but may not vote."""
     lineage: Lineage  # a summary of the history, with which members detect a stale disk
     complete_before: float
     """The epoch before which this member has every committed write, unless its disk is stale."""

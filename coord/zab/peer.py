@@ -227,6 +227,7 @@ class Peer:
             highest_epoch_seen=core.highest_epoch_seen,
             is_new=core.is_new,
             may_vote=core.may_vote,
+            lacks_vote=not core.may_vote and core.is_voter,
             lineage=core.lineage,
             complete_before=self._complete_before,
             watermark=core.watermark,

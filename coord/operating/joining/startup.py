@@ -113,6 +113,9 @@ class MemberStartup:
         disk = self._disk
         if disk.has_data and disk.owner.member is not None:
             return await self._restart(disk.owner.member)
+        if disk.lost_vote:
+            what = fields(without_vote=disk.owner.member, reason=disk.why_no_vote())
+            log.warning("this member has no vote until a leader admits it", extra=what)
         disk.set_join_name(str(self._discovery))
         port = self._address.ports.election_port
         # fmt: off

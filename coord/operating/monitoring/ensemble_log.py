@@ -67,7 +67,7 @@ class RoleLog:
             self._warn_at_ms = None
         else:
             self._warn_if_leaderless()
-        if self._was_recovering and not self._peer.epochs.recovering:
+        if self._was_recovering and self._peer.status().may_vote:
             self._was_recovering = False
             if self._peer.is_voter:
                 log.info("this member is now a voter")
@@ -88,12 +88,18 @@ class RoleLog:
                 "this member still has no leader",
                 extra=fields(
                     voters=",".join(map(str, sorted(self._peer.quorum.voters))),
+                    **self._missing_votes(),
                     zxid=f"0x{last_zxid:x}",
                     to_recover="start the other voters, or repair the network. Only if at least half of the "
                     "voters have permanently lost their data, stop all members and run `coord salvage` on "
                     "each",
                 ),
             )
+
+    def _missing_votes(self) -> dict[str, str]:
+        """Return the log field that lists the recovering voters, if there are any."""
+        ids = ",".join(map(str, self._replica.members.without_vote()))
+        return {"without_vote": ids} if ids else {}
 
     def _members_changed(self, before: Membership) -> None:
         """Log the new configuration. zoo.cfg is ignored after the bootstrap, so warn if it differs: with the
@@ -170,7 +176,7 @@ class RoleLog:
         details["round"] = status.round
         if status.may_vote:
             details |= {"vote_epoch": status.durable_epochs.current, "vote_zxid": f"0x{zxid:x}"}
-        log.info(message, extra=fields(**details))
+        log.info(message, extra=fields(**details, **self._missing_votes()))
 
     def _log_established(self, role: Leading | Following) -> None:
         epoch, zxid = role.epoch, f"0x{role.joined_zxid:x}"
@@ -218,7 +224,7 @@ def why_stepped_down(role: Leading, peer: Peer) -> str:
         return "no quorum followed in time, or a member has more history"
     if peer.status().abstains:
         return "the followers keep timing out"
-    if not peer.quorum.reached(_active_members(role, peer)):
+    if not role.has_active_quorum():
         return "lost contact with the quorum"
     return (
         "the epoch's zxids are exhausted"

@@ -19,6 +19,7 @@ from coord.operating.monitoring.metric_formats import java_number, mntr_text
 from coord.operating.monitoring.metrics import disk_metric_of, metrics_of
 from coord.wire.frames import FOUR_LETTER_WORDS
 from coord.wire.records import Op, in_hex
+from coord.wire.server_status import WITHOUT_VOTE_FIELD
 
 if TYPE_CHECKING:
     from coord.operating.monitoring.server_view import ServerView
@@ -93,7 +94,14 @@ def _mntr_while_waiting(view: ServerView) -> str:
     return mntr_text({**_ensemble_fields(view), **reason}, [*view.role_metrics, *disk])
 
 
-_WHILE_WAITING: Final = {"mntr": _mntr_while_waiting, "srvr": _disk_line}
+def _srvr_while_waiting(view: ServerView) -> str:
+    """Return the lines that explain an outage even if `mntr` is not enabled."""
+    ids = ",".join(map(str, view.without_vote))
+    votes_line = f"{WITHOUT_VOTE_FIELD}: {ids}\n" if ids else ""
+    return _disk_line(view) + votes_line
+
+
+_WHILE_WAITING: Final = {"mntr": _mntr_while_waiting, "srvr": _srvr_while_waiting}
 """The additions to the "not serving" response."""
 
 

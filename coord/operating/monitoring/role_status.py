@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from coord.operating.monitoring.metric_formats import Metric, gauge
 from coord.replica.members.membership_changes import spare_voters, stalled_members
 from coord.replica.replica import Replica
+from coord.wire.server_status import describe_missing_votes
 from coord.zab.election import Looking
 from coord.zab.following import Following
 from coord.zab.leading import Leading
@@ -116,30 +117,36 @@ def _leader_metrics(replica: Replica, role: Leading, now_ms: int, *, disk_hangs:
     ]
 
 
-def why_waiting(peer: Peer, unreachable: Mapping[int, str], why_recovering: str = "") -> str:
+def why_waiting(replica: Replica, unreachable: Mapping[int, str]) -> str:
     """Return why a member is not serving, such as "no quorum; it cannot reach 2 (Connection refused)".
-    `unreachable` has the reason for each member to which this one cannot connect, and `why_recovering` the
-    reason why it has lost its vote, if that is known."""
-    if (refusal := peer.status().refusal) is not None:
+    `unreachable` has the reason for each member to which this one cannot connect."""
+    peer = replica.peer
+    status = peer.status()
+    if (refusal := status.refusal) is not None:
         return f"its history has diverged from that of leader {refusal.leader}"
+    loss = replica.members.why_recovering or "its disk was empty, damaged or an old copy"
+    if status.lacks_vote and peer.has_live_leader:
+        return f"{loss}, so it has no vote until leader {peer.leader} admits it"
     if peer.leader is not None and not peer.elected:
         return f"it is synchronizing with the elected leader {peer.leader}"
     voters = peer.quorum.voters
     unreachable_voters = {
         member: reason for member, reason in sorted(unreachable.items()) if member in voters
     }
+    without_vote = [member for member in replica.members.without_vote() if member != peer.my_id]
     if peer.elected:
         why = "it was elected and is waiting for a quorum"
-    elif peer.status().abstains:
+    elif status.abstains:
         why = "it could not keep a quorum synchronized, and is waiting for another leader"
-    elif peer.epochs.recovering and peer.is_voter:
-        loss = why_recovering or "its disk was empty, damaged or an old copy"
+    elif status.lacks_vote:
         why = f"{loss}, so it needs either a leader or all voters"
-        if not peer.status().is_new:  # Only new members can bootstrap an ensemble.
-            why = f"{loss}, so it has no vote until it has caught up with a leader"
-    elif not peer.quorum.reached(voters - unreachable_voters.keys()):
+        if not status.is_new:  # Only new members can bootstrap an ensemble.
+            why = f"{loss}, so it has no vote until a leader admits it"
+    elif not peer.quorum.reached(voters.difference(unreachable_voters, without_vote)):
         why = "no quorum"
     else:
         why = "it is looking for a leader"
+    if without_vote:
+        why = f"{why}; {describe_missing_votes(without_vote)}"
     names = ", ".join(f"{member} ({reason})" for member, reason in unreachable_voters.items())
     return f"{why}; it cannot reach {names}" if names else why

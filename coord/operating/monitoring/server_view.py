@@ -99,9 +99,15 @@ class ServerView:
 
     @property
     def awaits_vote(self) -> bool:
-        """Whether this member was started with --join and is not a voter yet."""
+        """Whether this member is a recovering voter, or was started with --join and is not a voter yet."""
         config = self.config
-        return config.joins and config.my_id not in self._replica.members.current.voters
+        is_joining = config.joins and config.my_id not in self._replica.members.current.voters
+        return is_joining or self._replica.peer.status().lacks_vote
+
+    @property
+    def without_vote(self) -> Collection[int]:
+        """The ids of the recovering voters that keep this member from serving, which may include its own."""
+        return self._replica.members.without_vote()
 
     @property
     def diverged_leader(self) -> int | None:
@@ -258,7 +264,7 @@ class ServerView:
         """Why this member is not serving clients, or "" if it is serving or standalone."""
         if self.is_serving or not self.config.is_ensemble:
             return ""
-        return why_waiting(self._replica.peer, self.unreachable(), self._replica.members.why_recovering)
+        return why_waiting(self._replica, self.unreachable())
 
     @property
     def peer_state(self) -> str:

@@ -202,6 +202,19 @@ class Members:
         met = self.peer_infos.keys() if self._peer.epochs.recovering else self.connected()
         return {*met, *self._config.members}
 
+    def without_vote(self) -> list[int]:
+        """Return the recovering voters that keep this member from serving: itself, and during an election
+        those that are connected. A new member names none, because a bootstrap needs no votes."""
+        peer = self._peer
+        status = peer.status()
+        if status.is_new:
+            return []
+        others = peer.quorum.voters.intersection(self.connected()) if peer.leader is None else ()
+        recovering = {member for member in others if self._info_of(member).recovering}
+        if status.lacks_vote:
+            recovering.add(peer.my_id)
+        return sorted(recovering)
+
     def can_bootstrap_with(self, member: int) -> bool:
         """Whether the other member, whose disk is also empty, lists this one as a voter or sends no list."""
         try:

@@ -65,7 +65,6 @@ def move_while_writing(ensemble):
 async def test_no_write_of_a_thread_fails_during_a_move(tmp_path):
     interval = sys.getswitchinterval()
     async with EnsembleProcesses(tmp_path) as ensemble:
-        await ensemble.until_spare_voters(1)
         ensemble.kill(1)
         await ensemble.leader()
         sys.setswitchinterval(1e-5)

@@ -46,6 +46,13 @@ async def readiness(ensemble: EnsembleProcesses, member: int) -> tuple[int, str]
     return await trio.to_thread.run_sync(get)
 
 
+async def until_spare_voters(ensemble: EnsembleProcesses, count: int) -> None:
+    async def is_reported() -> bool:
+        return (await status(ensemble, await ensemble.leader())).spare_voters == count
+
+    await until(is_reported, f"the leader reports {count} spare voters")
+
+
 async def until_reported(ensemble: EnsembleProcesses, member: int) -> None:
     await ensemble.until(lambda: HANGS in ensemble.log(member, 1000), "the hung disk is logged")
     assert await readiness(ensemble, member) == (503, HANGS)
@@ -66,20 +73,20 @@ async def test_a_hung_follower_and_a_hung_observer(tmp_path: Path) -> None:
         leader, observer = await ensemble.leader(), 4
         hung, healthy = (member for member in (1, 2, 3) if member != leader)
         async with ensemble.connect(leader) as zk:
-            await ensemble.until_spare_voters(1)
+            await until_spare_voters(ensemble, 1)
             ensemble.hang_disk(hung)
             ensemble.hang_disk(observer)
             await zk.create("/a")
             await until_reported(ensemble, hung)
             await until_reported(ensemble, observer)
-            await ensemble.until_spare_voters(0)
+            await until_spare_voters(ensemble, 0)
             assert await metric(ensemble, leader, "synced_observers") == 0
             with pytest.raises(coord.NewConfigNoQuorum):
                 await zk.reconfig("", str(healthy))
             ensemble.revive()
             await until_healthy(ensemble, hung)
             await until_healthy(ensemble, observer)
-            await ensemble.until_spare_voters(1)
+            await until_spare_voters(ensemble, 1)
         assert HANGS not in ensemble.log(leader, 1000) + ensemble.log(healthy, 1000)
 
 
@@ -91,10 +98,10 @@ async def test_a_leader_with_a_hung_disk_is_replaced(tmp_path: Path) -> None:
             await zk.create("/a")
             await until_reported(ensemble, hung)
             assert await ensemble.leader() != hung
-            await ensemble.until_spare_voters(0)
+            await until_spare_voters(ensemble, 0)
             ensemble.revive()
             await until_healthy(ensemble, hung)
-            await ensemble.until_spare_voters(1)
+            await until_spare_voters(ensemble, 1)
 
 
 async def test_a_standalone_server_logs_a_disk_that_blocks_its_event_loop(tmp_path: Path) -> None:

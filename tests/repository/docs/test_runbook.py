@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.storage.metadata_files import load_epochs, save_epochs
 from tests.interop.curator.bystander import bystander
 from tests.interop.curator.driver import missing_curator
 from tests.repository.docs.documents import ROOT, Block, Command, blocks, commands, pattern_of
@@ -193,6 +194,23 @@ def network_partition(drill: Drill) -> None:
     drill.check_healthy(PRODUCTION, "18")
 
 
+def member_without_vote(drill: Drill) -> None:
+    """zk2 has the disk of a member that has caught up, but that the leader has not admitted."""
+    drill.zk2.stop(signal.SIGKILL)
+    drill.zk3.stop(signal.SIGKILL)
+    coord_dir = drill.zk2.data_dir / "coord"
+    save_epochs(coord_dir, load_epochs(coord_dir)._replace(recovering=True))
+    drill.zk2.start()
+    if drill.is_joined:
+        wait_until(lambda: "without_vote=2" in drill.zk2.log.read_text(), "zk2 logs that it has no vote")
+    drill.follow("A member without a vote", first=2 if drill.is_joined else 1)
+    drill.type("coord --server zk1 set /orders 18")
+    shutil.rmtree(drill.zk3.data_dir / "coord")
+    drill.zk3.start()
+    wait_until(drill.zk3.is_ready, "the failed member is replaced")
+    drill.check_healthy(PRODUCTION, "18")
+
+
 def lost_quorum(drill: Drill) -> None:
     token = drill.next_token()
     for machine in (drill.zk2, drill.zk3):
@@ -281,6 +299,7 @@ DRILLS: dict[str, Callable[[Drill], None]] = {
     LOST_MEMBER: lost_member,
     "A lost disk": lost_disk,
     "A network partition": network_partition,
+    "A member without a vote": member_without_vote,
     "A lost quorum": lost_quorum,
     "Split brain": split_brain,
     RESTORE: restore_from_backup,

@@ -34,8 +34,6 @@ from typing import Any, Self
 import trio
 
 import coord
-from coord.client.connection.hosts import Host
-from coord.tools.server_queries import query_status
 from coord.wire.server_status import parse_status
 from tests.support.ensemble import faulty_disk
 from tests.support.ensemble.encryption import Encryption
@@ -363,15 +361,6 @@ class EnsembleProcesses:
             return _only_leader(modes) if set(modes.values()) <= {"leader", "follower", "observer"} else None
 
         return await self._poll(find, lambda: f"all members serve; their modes are {modes}", seconds)
-
-    async def until_spare_voters(self, count: int) -> None:
-        """Wait until the leader reports that `count` voters can fail. A new member serves before it votes."""
-
-        async def is_reported() -> bool:
-            status = await query_status(Host(HOST, self.port(await self.leader())))
-            return status.spare_voters == count
-
-        await self.until(is_reported, f"the leader reports {count} spare voters")
 
     async def until_gone(self, member: int, seconds: float = WAIT_SECONDS) -> None:
         """Wait until the member answers no more, whether or not its process has ended."""

@@ -31,6 +31,7 @@ class FakeView:
     environment: Mapping[str, str] = field(default_factory=lambda: {"host.name": "zk1"})
     is_serving: bool = True
     awaits_vote: bool = False
+    without_vote: Collection[int] = ()
     is_read_only: bool = False
     is_draining: bool = False
     disk_hung_seconds: int = 0

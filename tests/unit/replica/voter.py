@@ -61,8 +61,8 @@ BOOTSTRAP_ENTRIES = batch(1, 1, (0, 0, Op.SET_SECRET, bytes(32)), (0, 0, Op.SET_
 class Voter(Member):
     """A member whose disk completes writes immediately. `journal` is the log on that disk."""
 
-    def __init__(self, **settings: Any) -> None:
-        peer = Peer(ME, Majority({1, 2, 3}), last_zxid=0, epochs=Epochs(0, 0))
+    def __init__(self, *, recovering: bool = False, **settings: Any) -> None:
+        peer = Peer(ME, Majority({1, 2, 3}), last_zxid=0, epochs=Epochs(0, 0, recovering))
         members = {
             member: settings_of.Member("127.0.0.1", 1000 + member, 2000 + member) for member in (1, 2, 3)
         }
@@ -113,13 +113,18 @@ class Voter(Member):
 
     def follow(self, leader: int, epoch: int, history: Sequence[LinkMessage | Proposal] = ()) -> Link:
         """Join a leader with this history (proposals, or other messages), all of which is committed."""
+        link = self.synchronize(leader, epoch, history)
+        assert self.replica.serving
+        return link
+
+    def synchronize(self, leader: int, epoch: int, history: Sequence[LinkMessage | Proposal]) -> Link:
+        """Like `follow`, for a member that may not serve afterwards."""
         self.peer.follow(leader)
         link = self._link(leader)
         self.receive(link, NewEpoch(epoch))
         self.receive(link, *(Append(item) if isinstance(item, Proposal) else item for item in history))
         last = self.peer.history.logged
         self.receive(link, NewLeader(epoch, last), Commit(last))
-        assert self.replica.serving
         return link
 
     def lead(self, *messages: LinkMessage) -> dict[int, Link]:

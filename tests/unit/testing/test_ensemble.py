@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from trio.testing import MockClock
 
 import coord
 from coord.testing import EmbeddedEnsemble, embedded_ensemble
+from tests.support.waiting import time_limit
 
 
 @pytest.fixture
@@ -32,6 +34,18 @@ async def test_the_ensemble_is_ready_when_the_block_begins(
     async with coord.connect(ensemble.connect_string) as zk:
         await zk.sync("/")
         assert await zk.children("/") == ["zookeeper", "1", "2", "3"]
+
+
+@pytest.mark.slow
+async def test_the_leader_may_be_killed_as_soon_as_a_replaced_disk_is_ready(tmp_path: Path) -> None:
+    async with embedded_ensemble(data_dir=tmp_path, tick_time=10, heartbeat_ms=150) as ensemble:
+        follower = next(member for member in ensemble.members if not member.leads)
+        await follower.kill()
+        shutil.rmtree(tmp_path / str(follower.id) / "coord")
+        await follower.start()
+        old = await ensemble.kill_leader()
+        with time_limit("the other two elect a leader"):
+            assert await ensemble.wait_leader() is not old
 
 
 @pytest.mark.slow

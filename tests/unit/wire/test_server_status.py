@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -107,6 +109,12 @@ def test_garbage_is_no_error(srvr: str, mntr: str) -> None:
 @given(st.text(alphabet="0123456789abcxn/.-e"), st.sampled_from(["Zxid", "Received", "Latency min/avg/max"]))
 def test_garbage_in_a_field_is_no_error(value: str, name: str) -> None:
     assert parse_status(f"Mode: leader\n{name}: {value}\n").mode == "leader"
+
+
+@given(st.text(alphabet="0123456789,x. -\x1b"))
+def test_only_numbers_are_reported_as_members_without_a_vote(value: str) -> None:
+    reason = parse_status(f"{NOT_SERVING}Members without a vote: {value}\n").reason
+    assert re.fullmatch(r"it has no leader, [a-z ]+(; members? [-\d, ]+ ha(s|ve) no vote)?", reason)
 
 
 def test_values_that_no_server_would_send_are_dropped() -> None:

@@ -1,8 +1,9 @@
 """Run many seeds of the simulator on all cores, or replay one seed with its trace.
 
-Each seed runs in five parts: consensus peers alone (`cluster`), full members with simulated clients
-(`full_stack.ensemble`), peers whose disks are rolled back (`stale_disks`), the real recipes and clients
-on a real ensemble (`recipes.run`), and caches that resume on such an ensemble (`recipes.caches`).
+Each seed runs in six parts: consensus peers alone (`cluster`), full members with simulated clients
+(`full_stack.ensemble`), full members of which some end for good (`full_stack.survivors`), peers whose disks
+are rolled back (`stale_disks`), the real recipes and clients on a real ensemble (`recipes.run`), and caches
+that resume on such an ensemble (`recipes.caches`).
 
 Synopsis::
 

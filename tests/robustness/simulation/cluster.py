@@ -134,10 +134,7 @@ class Cluster:
         for member in self.members.values():
             self.timeline.after(self.random.uniform(0, 30), partial(self._start, member))
         self._begin_work()
-        for fault, action in self._actions().items():
-            rate = getattr(self.faults, fault)
-            if rate:
-                self._repeat(1 / rate, partial(self._inject, fault, action))
+        self._begin_faults()
         self.timeline.run(FAULT_PHASE_TICKS)
         self.heal()
         victim = self.pick_member()
@@ -149,6 +146,12 @@ class Cluster:
 
     def _begin_work(self) -> None:
         self._repeat(0.3 * self.random.choice([1, 3, 10]), self._work)
+
+    def _begin_faults(self) -> None:
+        for fault, action in self._actions().items():
+            rate = getattr(self.faults, fault)
+            if rate:
+                self._repeat(1 / rate, partial(self._inject, fault, action))
 
     def _inject(self, fault: str, action: Callable[[], None]) -> None:
         self.injected[fault] += 1
@@ -264,16 +267,13 @@ class Cluster:
         self._wait(self._all_is_done, self.now + 10 * self.timing.ping + 10 + max(applied) - min(applied))
         self.checker.disk_changed()
 
-    def _wait(self, condition: Callable[[], bool], deadline: float) -> None:
+    def _wait(self, condition: Callable[[], bool], deadline: float, poll_ticks: float = 2) -> None:
+        began = self.now
         while not condition():
             if self.now > deadline:
                 self._announce(self._state())
-                require(
-                    False,
-                    "%.0f ticks after the last fault there is no progress",
-                    self.now - FAULT_PHASE_TICKS,
-                )
-            self.timeline.run(2)
+                require(False, "there is no progress after %.0f ticks", self.now - began)
+            self.timeline.run(poll_ticks)
 
     def _agree(self, members: Sequence[Member], before: int) -> bool:
         """Return whether all `members` follow one leader and have applied a zxid greater than `before`."""

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from tests.robustness.simulation.cluster import Cluster
 from tests.robustness.simulation.full_stack.ensemble import Ensemble
+from tests.robustness.simulation.full_stack.survivors import Survivors
 from tests.robustness.simulation.recipes.caches import CacheRun
 from tests.robustness.simulation.recipes.run import RecipeRun
 from tests.robustness.simulation.stale_disks import StaleDisks
@@ -22,6 +23,7 @@ from tests.robustness.simulation.stale_disks import StaleDisks
 PARTS: Final[dict[str, Callable[[int, Callable[[str], None] | None], Cluster | RecipeRun]]] = {
     "peers": Cluster,
     "members": Ensemble,
+    "survivors": Survivors,
     "stale": StaleDisks,
     "recipes": RecipeRun,
     "caches": CacheRun,

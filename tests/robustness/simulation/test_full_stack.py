@@ -40,6 +40,12 @@ def test_no_seed_fails() -> None:
 
 
 @pytest.mark.slow
+def test_the_survivors_of_a_ready_ensemble_elect_a_leader() -> None:
+    events = {"replaced disks", "members that ended for good"}
+    run_until_seen(events, lambda seed: checked_events("survivors", seed), at_least=10)
+
+
+@pytest.mark.slow
 def test_a_seed_determines_the_run() -> None:
     first: list[str] = []
     second: list[str] = []

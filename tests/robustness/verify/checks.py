@@ -13,13 +13,14 @@ def _module(name: str, arguments: str = "") -> list[str]:
 
 
 SIMULATOR: Final = "tests.robustness.simulation"
+SERVER_PARTS: Final = "--part peers --part members --part survivors --part stale"
 RELEASE_TESTS: Final = (
     "tests/repository/released/test_mixed_servers.py tests/repository/released/test_mixed_workers.py"
 )
 
 # The simulator runs every seed that a mutant may name, which shows that these seeds pass without the mutant.
 CHECKS: Final = (
-    Check("simulator", _module(SIMULATOR, "--part peers --part members --part stale --seeds 100"), 600),
+    Check("simulator", _module(SIMULATOR, f"{SERVER_PARTS} --seeds 100"), 600),
     Check("whole-stack", _module(SIMULATOR, "--part recipes --part caches --seeds 200"), 1500),
     Check("explorer", _module("tests.robustness.exploration", "--short --seconds 15"), 600),
     Check("recipe-explorer", _module("tests.robustness.recipe_exploration", "--seconds 20"), 600),

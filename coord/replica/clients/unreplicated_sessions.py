@@ -248,9 +248,12 @@ class ReadOnlyMode:
       are then closed, so that their clients reconnect for a regular session.
     - Read-only sessions own no znodes, and their ids never collide with regular ones. `Connection` rejects
       their writes.
-    - Clients see the entries that the member knows to be committed. A member that has not joined a leader
-      since its start does not know which these are, so it does not offer this mode.
-    - A regular session is disconnected but never reported as expired, because only a leader can decide that.
+    - Clients see the entries that the member knows to be committed.
+    - A member that has not joined a leader since its start does not offer this mode.
+    - A regular or local session is never resumed. It is not reported as expired either, because only a leader
+      can decide that.
+
+    docs/design/sessions.md ("Read-only mode") gives the reasons for the last two rules.
     """
 
     def __init__(self, context: ConnectionContext[Connection], first: int) -> None:
@@ -259,6 +262,7 @@ class ReadOnlyMode:
         self._next = first
         self._table = UnreplicatedSessions(context.expiry_tick_ms)
         self._kind = SessionKind(self._table.touch, end=self._end)
+        self._has_warned = False  # that the mode needs a leader first
         self.active = False
 
     def __len__(self) -> int:
@@ -267,13 +271,27 @@ class ReadOnlyMode:
     def leaderless_tick(self, leaderless_ms: int) -> None:
         """Enter the mode if there has been no leader for long enough, and expire idle sessions."""
         config = self._context.config
-        enabled = config.read_only_mode_enabled and self._context.has_ever_joined
-        if enabled and not self.active and leaderless_ms >= max(READ_ONLY_AFTER_MS, config.tick_time_ms):
-            self.active = True
-            log.warning(
-                "no leader: serving read-only clients", extra=fields(zxid=f"0x{self._machine.zxid:x}")
-            )
+        is_due = leaderless_ms >= max(READ_ONLY_AFTER_MS, config.tick_time_ms)
+        if config.read_only_mode_enabled and is_due and not self.active:
+            if self._context.has_ever_joined:
+                self._begin()
+            else:
+                self._warn_of_no_first_leader()
         self._table.expiry_tick("read-only")
+
+    def _begin(self) -> None:
+        self.active = True
+        log.warning("no leader: serving read-only clients", extra=fields(zxid=f"0x{self._machine.zxid:x}"))
+
+    def _warn_of_no_first_leader(self) -> None:
+        """Warn once, unless this member is catching up with a leader or is a read replica."""
+        if self._has_warned or self._context.peer.leader is not None or self._context.config.reader_of:
+            return
+        self._has_warned = True
+        log.warning(
+            "not serving read-only clients, because this member has had no leader since it started",
+            extra=fields(to_recover="start the other voters, or repair the network"),
+        )
 
     def end(self) -> None:
         """Leave the mode and close all read-only sessions, because there is a leader again."""

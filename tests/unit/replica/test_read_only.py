@@ -144,6 +144,24 @@ def test_not_before_the_member_has_joined_a_leader_once() -> None:
     assert not again.replica.read_only.active
 
 
+def test_a_member_without_a_first_leader_says_once_why_it_does_not_serve(caplog) -> None:
+    member = Member(read_only_mode_enabled=True, alone=False)
+    member.expiry_ticks(BEATS_UNTIL_READ_ONLY - 1)
+    assert caplog.messages == []
+    member.expiry_ticks(1000)
+    assert caplog.messages == [
+        "not serving read-only clients, because this member has had no leader since it started"
+    ]
+
+
+def test_no_warning_with_the_option_off_or_while_a_member_catches_up(caplog) -> None:
+    Member(alone=False).expiry_ticks(1000)
+    member = Member(read_only_mode_enabled=True, alone=False)
+    member.replica.peer.follow(2)
+    member.expiry_ticks(1000)
+    assert caplog.messages == []
+
+
 def test_it_ends_with_the_next_leader() -> None:
     member = left_alone()
     bob = reader(member)

@@ -214,8 +214,9 @@ UNAUTHENTICATED_PEERS_MAX = 64
 MEMBER_CONNECT_SECONDS = 2.0
 """How long to try to connect to another member before trying again."""
 
-MEMBER_HEARTBEAT_SECONDS = 1.0
-"""The interval between two heartbeats on a vote connection."""
+MEMBER_HEARTBEAT_SECONDS = 2.0
+"""The interval between two heartbeats on a vote connection. The rest of `MEMBER_TCP_TIMEOUT_SECONDS` is the
+margin for a busy sender or lost packets."""
 
 MEMBER_TCP_TIMEOUT_SECONDS = 5
 """A connection to a member is closed if its machine or its heartbeats are silent for about this long."""

@@ -222,13 +222,18 @@ async def _send_message(stream: trio.abc.Stream, message: Message) -> None:
         await stream.send_all(b"".join(frame))
 
 
+def _next_heartbeat_at() -> float:
+    """Return the time of the next heartbeat. All vote connections share it, so one wakeup serves them all."""
+    return (trio.current_time() // MEMBER_HEARTBEAT_SECONDS + 1) * MEMBER_HEARTBEAT_SECONDS
+
+
 def sending_heartbeats(stream: trio.abc.Stream, *, is_enabled: bool) -> AbstractAsyncContextManager[None]:
     """Send heartbeats during the block, which must send nothing else."""
 
     async def send() -> None:
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):  # the reader notices that, too
             while True:
-                await trio.sleep(MEMBER_HEARTBEAT_SECONDS)
+                await trio.sleep_until(_next_heartbeat_at())
                 await _send_message(stream, Ping(0))
 
     return background_task(send) if is_enabled else nullcontext()
@@ -291,16 +296,17 @@ class VoteConnection:
         has_heartbeats = self._has_heartbeats()
         async with trio.open_nursery() as nursery:
             self._connection = nursery.cancel_scope
-            interval = MEMBER_HEARTBEAT_SECONDS if has_heartbeats else inf
-            nursery.start_soon(self._send, stream, interval, nursery.cancel_scope)
+            nursery.start_soon(self._send, stream, has_heartbeats, nursery.cancel_scope)
             while await receive_unless_silent(stream, has_heartbeats=has_heartbeats):
                 pass  # the other end sends only heartbeats
             nursery.cancel_scope.cancel()
 
-    async def _send(self, stream: trio.abc.Stream, interval: float, connection: trio.CancelScope) -> None:
-        """Send each vote, and a heartbeat after `interval` seconds without one."""
+    async def _send(
+        self, stream: trio.abc.Stream, has_heartbeats: bool, connection: trio.CancelScope
+    ) -> None:
+        """Send each vote, and heartbeats if the other end supports them."""
         while True:
-            with trio.move_on_after(interval):
+            with trio.move_on_at(_next_heartbeat_at() if has_heartbeats else inf):
                 while not self._due:
                     await self._changed.park()
             vote = self._latest if self._due else None

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 from contextlib import AsyncExitStack
+from itertools import pairwise
 
 import pytest
 import trio
+import trio.testing
 
 from coord.limits import MEMBER_TCP_TIMEOUT_SECONDS
 from coord.replica.members.peer_info import PeerInfo, PeerRejected
 from coord.server.network.handshake import Identity, Purpose, accept_handshake, initiate_handshake
+from coord.server.network.member_connections import VoteConnection, sending_heartbeats
 from tests.unit.server.members import configs_of, running_ensemble
 
 LONG_SECONDS = 3 * MEMBER_TCP_TIMEOUT_SECONDS
+RELEASED_TIMEOUT_SECONDS = 5
+"""Version 0.7.0 closes a vote connection that is silent for this long."""
+MARGIN_SECONDS = 3
 
 
 class SilentMember:
@@ -91,3 +97,40 @@ async def test_idle_connections_outlast_a_storage_pause(autojump_clock):
             assert paused.disk_lock.statistics().tasks_waiting == 2  # one handshake in each direction
         await trio.sleep(LONG_SECONDS)
         assert other.network._receiving[1] is incoming
+
+
+async def heartbeat_times(*, opened_at, recording_seconds=0):
+    """Return when the heartbeats of an outgoing connection arrive, until the clock shows `LONG_SECONDS`.
+    `recording_seconds` is the duration of the disk write that records the handshake."""
+    ours, theirs = trio.testing.memory_stream_pair()
+
+    async def connect():
+        await trio.sleep_until(opened_at)
+        async with sending_heartbeats(ours, is_enabled=True):
+            await trio.sleep(recording_seconds)
+        return ours
+
+    times = []
+    with trio.move_on_at(LONG_SECONDS):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(VoteConnection(connect, lambda vote: True, lambda: True).run)
+            async for data in theirs:
+                times.append(trio.current_time())
+                await theirs.send_all(data)
+    return times
+
+
+async def test_all_connections_send_their_heartbeats_together_every_two_seconds(autojump_clock):
+    async def check(opened_at):
+        assert await heartbeat_times(opened_at=opened_at) == list(range(2, LONG_SECONDS, 2))
+
+    async with trio.open_nursery() as nursery:
+        for opened_at in (0.1, 0.75, 1.5):
+            nursery.start_soon(check, opened_at)
+
+
+@pytest.mark.parametrize("recording_seconds", [0, 0.9, 1.9, 3.9])
+async def test_heartbeats_leave_a_margin_before_the_timeout(autojump_clock, recording_seconds):
+    times = await heartbeat_times(opened_at=0, recording_seconds=recording_seconds)
+    longest = max(later - earlier for earlier, later in pairwise([0, *times, LONG_SECONDS]))
+    assert longest <= RELEASED_TIMEOUT_SECONDS - MARGIN_SECONDS

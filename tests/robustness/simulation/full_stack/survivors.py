@@ -103,6 +103,8 @@ class Survivors(Ensemble):
         since = self.now
 
         def has_progress() -> bool:
+            for client in self.clients:
+                client.read_unless_done(since)  # a client that chooses its actions at random may not read
             has_leader = any(member.peer.leading for member in survivors)
             return has_leader and self._serve(survivors, self.clients, since)
 

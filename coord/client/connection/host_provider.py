@@ -12,6 +12,8 @@ per client, so that clients spread over the servers. A failed round is followed 
 - Each name has at most one lookup in flight, so that threads do not pile up if the resolver hangs.
 - If a lookup fails or is slow, a client that has a session tries the name's last known addresses. These are
   *unconfirmed*: they may belong to another ensemble by now, so they serve only to resume the session.
+- An SRV record counts as one host. While one of its targets is slow, those that have resolved again are
+  confirmed, so a client without a session tries them, too.
 - An unconfirmed address never delays a confirmed one. It comes after them, its attempt ends when a lookup
   finds another address to try, and it uses the backoff before the next round if any name has resolved.
 - A confirmed server may be silent, so the unconfirmed addresses are also probed in the background. One at
@@ -29,7 +31,7 @@ from typing import Final
 
 import trio
 
-from coord.client.connection.host_resolver import SLOW_LOOKUP_SECONDS, HostResolver
+from coord.client.connection.host_resolver import HostResolver
 from coord.client.connection.hosts import SRV_PORT, Address, Host
 from coord.internal.doubling_pause import DoublingPause
 from coord.internal.tasks import gather
@@ -44,6 +46,8 @@ SHORT_CONNECTIONS_WITHOUT_BACKOFF: Final = 4
 SHORT_CONNECTIONS_BEFORE_WARNING: Final = 10
 RECONNECT_PAUSE_MAX: Final = 1 / 10
 """The longest backoff after a connection, as a fraction of the session timeout, which it must not use up."""
+SLOW_LOOKUP_SECONDS: Final = 0.1
+"""If a host's name takes longer to resolve, the hosts after it are tried first."""
 LOOKUP_TIMEOUT_SECONDS: Final = 5.0
 """If no lookup has finished, a round ends after this time."""
 FALLBACK_SHARE: Final = 3 / 4
@@ -147,7 +151,6 @@ class HostProvider:
         self._next_addresses: list[Address] = []  # further addresses of the current host
         self._failed_rounds = 0  # rounds without a connection
         self._connected_at: float | None = None  # set from a handshake until the next call of `next`
-        self._previous_host: Host | None = None  # that of the latest connection
         self._short_connections = 0  # consecutive ones
         self._session_timeout = inf
 
@@ -162,7 +165,6 @@ class HostProvider:
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
-            self._resolver.begin_outage()
             self.demote_last_host()
             await trio.sleep(self._pause_after_connection(duration))
         while (address := self._pop_address(has_session)) is None:
@@ -180,7 +182,7 @@ class HostProvider:
                 await self._resolver.wait_for_change(self.resumes_at)
             elif self._priority.to_retry and self._has_confirmed_address:
                 self._retry_preferred()
-            elif has_session and (address := self._pop_unconfirmed(now)):
+            elif address := self._pop_last_known(now, has_session):
                 return address
             elif self._priority.to_retry:
                 self._retry_preferred()
@@ -229,7 +231,6 @@ class HostProvider:
         self._fallbacks = _Fallbacks()
         self._end_search()
         self._connected_at = trio.current_time()
-        self._previous_host = self._attempt[0].host if self._attempt else None
         self._session_timeout = session_timeout
 
     def try_next(self, address: Address) -> None:
@@ -311,12 +312,8 @@ class HostProvider:
         self._round_deadline = -inf  # one lookup has finished, so do not wait for slow ones
         if lookup.addresses:
             self._move_to_end(host)
-            self._next_addresses = self._stack(lookup.addresses)
+            self._next_addresses = lookup.addresses.copy()
             self._fallbacks.cancel_backoff()
-
-    def _stack(self, addresses: list[Address]) -> list[Address]:
-        """Return a stack with the previous host at the bottom. An SRV record has addresses of many hosts."""
-        return sorted(addresses, key=lambda address: address.host != self._previous_host)
 
     def _move_to_end(self, host: Host) -> None:
         self.hosts.remove(host)
@@ -389,7 +386,7 @@ class HostProvider:
                 await trio.sleep(pause.take())
                 if self._has_confirmed_address:
                     with trio.move_on_after(PROBE_SECONDS):
-                        await gather(self._probe, self._unconfirmed(host))
+                        await gather(self._probe, self._last_known(host, has_session=True))
 
     async def _probe(self, address: Address) -> None:
         search = self._search
@@ -414,42 +411,44 @@ class HostProvider:
                 return address
         return None
 
-    def _unconfirmed(self, host: Host) -> list[Address]:
-        """Return the host's last known addresses that its latest lookup does not replace."""
+    def _last_known(self, host: Host, has_session: bool) -> list[Address]:
+        """Return the host's last known addresses that the client may use, and that the host's latest lookup
+        does not replace."""
         resolved = {address.host for address in self._lookups.latest[host].addresses}
-        return [address for address in self._resolver.last_known(host) if address.host not in resolved]
+        known = [address for address in self._resolver.last_known(host) if address.host not in resolved]
+        return [address for address in known if has_session or address.is_confirmed]
 
-    def _pop_unconfirmed(self, now: float) -> Address | None:
+    def _pop_last_known(self, now: float, has_session: bool) -> Address | None:
         """Return the next last known address, or None if no address or no time is left in this round."""
         fallbacks = self._fallbacks
         while now < fallbacks.deadline and (fallbacks.addresses or fallbacks.hosts):
             if not fallbacks.addresses:
-                self._queue_last_known()
+                self._queue_last_known(has_session)
             elif not self._resolver.is_outdated(address := fallbacks.addresses.pop()):
                 if self._has_confirmed_address and fallbacks.deadline == inf:
                     fallbacks.begin_backoff(now, _longest_pause(self._failed_rounds) * self.jitter())
                 return address
         return None
 
-    def _queue_last_known(self) -> None:
-        """Queue the next host's unconfirmed addresses. If its lookup is slow, the host keeps its turn in the
+    def _queue_last_known(self, has_session: bool) -> None:
+        """Queue the next host's last known addresses. If its lookup is slow, the host keeps its turn in the
         round, so that the result of the lookup is tried, too."""
         hosts = self._fallbacks.hosts
         # The backoff may suffice for only one attempt, so a preferred host must not always come first.
         host = min(hosts, key=self.hosts.index) if self._has_confirmed_address else hosts[0]
         hosts.remove(host)
-        if known := self._unconfirmed(host):
+        if known := self._last_known(host, has_session):
             self._random.shuffle(known)
-            self._fallbacks.addresses = self._stack(known)
+            self._fallbacks.addresses = known
             self._move_to_end(host)
 
     async def _wait_for_slow_lookups(self, now: float, has_session: bool) -> None:
         """Wait until a lookup finishes, the round ends, or the last known addresses are due again."""
-        if has_session and any(map(self._resolver.last_known, self._untried)):
-            await self._resolver.wait_for_change(min(self._round_deadline, now + self._backoff()))
-            self._fallbacks.hosts = self._untried.copy()
-        else:
-            await self._resolver.wait_for_change(self._round_deadline)
+        deadline = self._round_deadline
+        if any(self._last_known(host, has_session) for host in self._untried):
+            deadline = min(deadline, now + self._backoff())
+        await self._resolver.wait_for_change(deadline)
+        self._fallbacks.hosts = self._untried.copy()
 
 
 def _longest_pause(doublings: int) -> float:

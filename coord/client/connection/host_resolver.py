@@ -1,14 +1,10 @@
-"""Resolves the hosts of a connection string, and remembers their last known addresses.
-
-The lookup of an SRV record includes those of its *targets*, the hosts that it lists. It does not wait for a
-slow target once another one has resolved. The slow lookup continues, and its result serves later rounds.
-"""
+"""Resolves the hosts of a connection string, and remembers their last known addresses."""
 
 from __future__ import annotations
 
 import logging
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from random import Random
 from typing import Final
@@ -17,15 +13,14 @@ import trio
 
 from coord.client.connection.hosts import LOCAL_PORT, SRV_PORT, Address, Host, look_up_srv
 from coord.internal.lookups import Lookup, Lookups
+from coord.internal.tasks import background_task, gather
 from coord.internal.thread_group import ThreadGroup
 
 logger = logging.getLogger("coord.client")
 
-SLOW_LOOKUP_SECONDS: Final = 0.1
-"""If a host's name takes longer to resolve, the other hosts are tried first."""
-
-_LOOKUP_ERRORS: Final = (OSError, UnicodeError)
-_NOT_RESOLVED_YET: Final = "the host name is not resolved yet"
+SLOW_TARGET_SECONDS: Final = 0.5
+"""How long the targets of an SRV record that have resolved wait for the others. With a shorter time, ordinary
+differences between lookups would lead all clients to the same server."""
 
 _lookup_threads: Final = ThreadGroup("lookups")
 
@@ -34,14 +29,12 @@ class HostResolver:
     """Resolves `hosts`. `on_result` is called after each successful lookup."""
 
     def __init__(self, hosts: list[Host], random: Random, on_result: Callable[[], None]) -> None:
-        self.lookups = Lookups(self._query, _LOOKUP_ERRORS, self._record_end)
+        self.lookups = Lookups(self._query, (OSError, UnicodeError), self._record_end)
         self._hosts = set(hosts)
         self._random = random
         self._on_result = on_result
         self._srv_targets: dict[Host, list[Host]] = {}  # from each SRV record's last successful lookup
-        self._target_lookups = Lookups(self.resolve, _LOOKUP_ERRORS, self._record_target)
-        self._finished_lookups: dict[Host, Lookup[Address]] = {}  # each target's latest one in this outage
-        self._omitted_targets: dict[Host, list[Host]] = {}  # those too slow for each record's last lookup
+        self._partial_results: dict[Host, list[Address]] = {}  # of SRV records that wait for a slow target
         self._warned_hosts: set[Host] = set()  # hosts for which a warning was logged
         self._changed = trio.Event()
 
@@ -57,10 +50,6 @@ class HostResolver:
         self._on_result()
         return addresses
 
-    def begin_outage(self) -> None:
-        """Record the end of a connection. Earlier lookups of SRV targets no longer confirm an address."""
-        self._finished_lookups.clear()
-
     async def wait_for_change(self, deadline: float) -> None:
         """Wait until a background lookup ends, the hosts are replaced, or the deadline has passed."""
         self._changed = trio.Event()
@@ -74,18 +63,17 @@ class HostResolver:
     def unresolved(self) -> list[tuple[Address, str]]:
         """Return the hosts without an address, each with the reason."""
         lookups = self.lookups.latest.items()
-        reasons = {host: _describe(lookup) for host, lookup in lookups if not lookup.addresses}
-        for host in self._hosts:
-            reasons.update(dict.fromkeys(self._omitted_targets.get(host, ()), _NOT_RESOLVED_YET))
-        return [(Address(host, ""), reason) for host, reason in reasons.items()]
+        return [(Address(host, ""), _describe(lookup)) for host, lookup in lookups if not lookup.addresses]
 
     def last_known(self, host: Host) -> list[Address]:
-        """Return the addresses that earlier lookups have found, as unconfirmed addresses."""
+        """Return the addresses that earlier lookups have found. They are unconfirmed, unless they are in the
+        partial result of an SRV record's current lookup."""
         if host.port == LOCAL_PORT:
             return []
         targets = self._srv_targets.get(host, [host])
         known = [address for target in targets for address in self.lookups.last_result(target)]
-        return [address._replace(is_confirmed=False) for address in known]
+        confirmed = self._partial_results.get(host, ())
+        return [address._replace(is_confirmed=address in confirmed) for address in known]
 
     def is_outdated(self, address: Address) -> bool:
         """Whether `address` is unconfirmed, and a later lookup has not returned it."""
@@ -107,22 +95,36 @@ class HostResolver:
         return [Address(host, ip) for ip in ips]
 
     async def _resolve_targets(self, record: Host) -> list[Address]:
-        """Return the targets' addresses, in random order. Raises like `resolve` if there are none."""
-        targets = self._srv_targets[record]
-        lookups = {target: self._target_lookups.start(target, SLOW_LOOKUP_SECONDS) for target in targets}
-        await _wait_for_fast_lookups(lookups.values())
-        for target in targets:
-            if not lookups[target].done.is_set():  # every lookup of this target may be slow
-                lookups[target] = self._finished_lookups.get(target, lookups[target])
-        self._omitted_targets[record] = [target for target in targets if not lookups[target].done.is_set()]
-        addresses = [address for lookup in lookups.values() for address in lookup.addresses]
+        """Return all addresses that resolve, in random order. Raises like `resolve` if there are none.
+        While a target is slow, `last_known` confirms the addresses of the others."""
+        addresses: list[Address] = []
+        failures: list[OSError | UnicodeError] = []
+        has_address = trio.Event()
+
+        async def add(server: Host) -> None:
+            try:
+                addresses.extend(await self.resolve(server))
+            except (OSError, UnicodeError) as error:
+                failures.append(error)
+            else:
+                has_address.set()
+
+        async def offer_partial_result() -> None:
+            await has_address.wait()
+            await trio.sleep(SLOW_TARGET_SECONDS)
+            self._partial_results[record] = addresses  # later targets extend this list
+            self._changed.set()
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._partial_results.pop(record, None)
+
+        async with background_task(offer_partial_result):
+            await gather(add, self._srv_targets[record])
         if not addresses:
-            raise next(lookup.error for lookup in lookups.values() if lookup.error is not None)
+            raise failures[0]
         self._random.shuffle(addresses)
         return addresses
-
-    def _record_target(self, target: Host, lookup: Lookup[Address]) -> None:
-        self._finished_lookups[target] = lookup
 
     def _record_end(self, host: Host, lookup: Lookup[Address]) -> None:
         if lookup.error is None:
@@ -136,29 +138,12 @@ class HostResolver:
     def _forget_removed_hosts(self) -> None:
         targets = [target for host in self._hosts for target in self._srv_targets.get(host, ())]
         self.lookups.retain(self._hosts.union(targets))
-        self._target_lookups.retain(targets)
-        self._finished_lookups = {
-            target: lookup for target, lookup in self._finished_lookups.items() if target in targets
-        }
-
-
-async def _wait_for_fast_lookups(lookups: Iterable[Lookup[Address]]) -> None:
-    """Wait until all lookups have ended, but at most `SLOW_LOOKUP_SECONDS` after the first success."""
-
-    async def wait(lookup: Lookup[Address], scope: trio.CancelScope) -> None:
-        await lookup.done.wait()
-        if lookup.addresses:
-            scope.deadline = min(scope.deadline, trio.current_time() + SLOW_LOOKUP_SECONDS)
-
-    async with trio.open_nursery() as nursery:
-        for lookup in lookups:
-            nursery.start_soon(wait, lookup, nursery.cancel_scope)
 
 
 def _describe(lookup: Lookup[Address]) -> str:
     """Return the reason why `lookup` has no address."""
     if lookup.error is None:
-        return _NOT_RESOLVED_YET
+        return "the host name is not resolved yet"
     return f"cannot resolve the host name: {lookup.error}"
 
 

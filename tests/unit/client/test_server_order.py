@@ -16,6 +16,7 @@ import trio.testing
 from coord.client.client import Client
 from coord.client.connection.connector import Connector
 from coord.client.connection.host_provider import HostProvider
+from coord.client.connection.host_resolver import SLOW_TARGET_SECONDS
 from coord.client.connection.hosts import Address, Host, parse_connect_string, parse_preferred
 from coord.client.connection.probes import query_serving_zxid
 from coord.client.protocol.requests import Chroot
@@ -169,7 +170,7 @@ async def test_a_retired_srv_target_does_not_hide_a_loss_of_data(site):
             await until(lambda: zk.session.generation == 2, interval=1)
 
 
-# -- targets of an SRV record ---------------------------------------------------------------------------
+# -- slow targets of an SRV record ----------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("downtime", [0, 1])
@@ -181,7 +182,7 @@ async def test_a_slow_srv_target_does_not_delay_the_others(site, nursery, downti
     site.lookup_seconds["d"] = 1000
     site.server.refusing = True
     nursery.start_soon(start_servers)
-    with trio.fail_after(2 * downtime + 0.5):
+    with trio.fail_after(2 * downtime + SLOW_TARGET_SECONDS + 0.1):
         async with site.client(1, SRV) as zk:
             await zk.get("/a")
 
@@ -206,22 +207,22 @@ async def test_a_session_moves_to_a_slow_srv_target_when_the_others_die(site, lo
         assert await site.fail_over(zk, 0.5) == "d"
 
 
-@pytest.mark.sampled
-@seeds
-@pytest.mark.parametrize("unresolved", ["", "abcd"])
-async def test_the_srv_target_of_the_failed_connection_comes_last(site, seed, unresolved):
-    async with site.client(seed, SRV) as zk:
-        site.unresolved = set(unresolved)
-        for _ in range(8):
-            site.silent = {zk.session.server.removesuffix(":2181")}
-            assert await site.fail_over(zk, 0.1) not in site.silent
+async def test_clients_spread_over_srv_targets_whose_lookups_differ_a_little(site):
+    site.lookup_seconds |= dict.fromkeys("bcd", 0.3)
+    servers = set()
+    for seed in range(8):
+        async with site.client(seed, SRV) as zk:
+            servers.add(zk.session.server)
+    assert len(servers) > 2
 
 
-async def test_the_srv_target_of_the_failed_connection_is_still_tried(site):
+async def test_a_slow_srv_target_does_not_delay_the_session_after_an_expiry(site):
     async with site.client(1, SRV) as zk:
-        previous = zk.session.server.removesuffix(":2181")
-        site.server.down = set(NAMES) - {previous}
-        assert await site.fail_over(zk, 0.1) == previous
+        site.lookup_seconds["d"] = 1000
+        site.server.sessions = set()
+        await site.server.drop()
+        with trio.fail_after(2):
+            await until(lambda: zk.session.generation == 2)
 
 
 async def test_a_slow_srv_target_has_one_lookup_in_flight(site):
@@ -230,7 +231,7 @@ async def test_a_slow_srv_target_has_one_lookup_in_flight(site):
     with trio.move_on_after(5):
         async with site.client(1, SRV):
             pytest.fail("the client has connected")
-    assert site.lookups["a"] > 3
+    assert len(site.server.attempts) > 10
     assert site.lookups["d"] == 1
 
 
@@ -269,6 +270,18 @@ async def test_an_srv_target_that_is_not_resolved_yet_may_still_have_the_data(si
         await zk.get("/a")
         site.server.last_zxids = dict.fromkeys("abc", 0)
         assert await site.fail_over(zk, 65) == "d"
+
+
+@pytest.mark.slow
+async def test_an_srv_target_whose_lookups_time_out_may_still_have_the_data(site):
+    async with site.client(1, SRV) as zk:
+        await zk.get("/a")
+        site.lookup_seconds["d"] = 10
+        site.unresolved = site.server.down = {"d"}
+        site.server.last_zxids = dict.fromkeys("abc", 0)
+        await site.server.drop()
+        await trio.sleep(60)
+        assert zk.session.generation == 1
 
 
 # -- preferred servers ----------------------------------------------------------------------------------

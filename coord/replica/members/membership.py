@@ -203,14 +203,16 @@ class Members:
         return {*met, *self._config.members}
 
     def without_vote(self) -> list[int]:
-        """Return the recovering voters that keep this member from serving: itself, and during an election
-        those that are connected. A new member names none, because a bootstrap needs no votes."""
+        """Return the recovering voters that keep this member from serving: itself, and those that are
+        connected if it has no leader although a quorum is connected. A new member names none, because a
+        bootstrap needs no votes."""
         peer = self._peer
         status = peer.status()
         if status.is_new:
             return []
-        others = peer.quorum.voters.intersection(self.connected()) if peer.leader is None else ()
-        recovering = {member for member in others if self._info_of(member).recovering}
+        connected = peer.quorum.voters.intersection(self.connected())
+        needs_their_votes = peer.leader is None and peer.quorum.reached({*connected, peer.my_id})
+        recovering = {other for other in connected if needs_their_votes and self._info_of(other).recovering}
         if status.lacks_vote:
             recovering.add(peer.my_id)
         return sorted(recovering)

@@ -104,6 +104,15 @@ def test_a_survivor_names_the_member_without_a_vote(recovering):
         assert detailed == "it is looking for a leader; it cannot reach 3 (no answer)"
 
 
+def test_a_missing_vote_is_not_blamed_if_too_few_voters_are_running():
+    """The handshake may be outdated, because a member repeats it only once it has a leader."""
+    voter = Voter()
+    voter.lose(voter.follow(3, 1, [BOOTSTRAP_ENTRIES]))
+    force_voters(voter.peer, {1, 2, 3, 4, 5})
+    connect(voter, recovering=True)
+    assert respond_to("srvr", ServerView(voter.replica)) == NOT_SERVING
+
+
 def test_the_members_of_a_new_ensemble_report_no_missing_votes():
     voter = Voter(recovering=True)
     connect(voter, recovering=True)

@@ -9,11 +9,11 @@ per client, so that clients spread over the servers. A failed round is followed 
 - A series of short connections is followed by backoff, too. This slows down every loop that retries after a
   lost connection or an expired session.
 - All names are resolved again for each round, concurrently, so that a slow lookup does not delay the others.
+- An SRV record counts as one host. Before the first connection, the targets that have resolved get one
+  attempt while another target is slow. Later, the last known addresses serve that purpose.
 - Each name has at most one lookup in flight, so that threads do not pile up if the resolver hangs.
 - If a lookup fails or is slow, a client that has a session tries the name's last known addresses. These are
   *unconfirmed*: they may belong to another ensemble by now, so they serve only to resume the session.
-- An SRV record counts as one host. While one of its targets is slow, those that have resolved again are
-  confirmed, so a client without a session tries them, too.
 - An unconfirmed address never delays a confirmed one. It comes after them, its attempt ends when a lookup
   finds another address to try, and it uses the backoff before the next round if any name has resolved.
 - A confirmed server may be silent, so the unconfirmed addresses are also probed in the background. One at
@@ -142,7 +142,7 @@ class HostProvider:
         """The preferred hosts to which a connection has failed, until they have passed their probes."""
         self.resumes_at = -inf  # when the next round starts; inf during a round
         self._random = random
-        self._resolver = HostResolver(distinct, random, self._end_superseded_attempt)
+        self._resolver = HostResolver(distinct, random, self._end_superseded_attempt, self._try_early)
         self._lookups = self._resolver.lookups
         self._fallbacks = _Fallbacks()
         self._attempt: tuple[Address, trio.CancelScope] | None = None  # the latest connection attempt
@@ -151,6 +151,7 @@ class HostProvider:
         self._next_addresses: list[Address] = []  # further addresses of the current host
         self._failed_rounds = 0  # rounds without a connection
         self._connected_at: float | None = None  # set from a handshake until the next call of `next`
+        self._has_connected = False
         self._short_connections = 0  # consecutive ones
         self._session_timeout = inf
 
@@ -182,7 +183,7 @@ class HostProvider:
                 await self._resolver.wait_for_change(self.resumes_at)
             elif self._priority.to_retry and self._has_confirmed_address:
                 self._retry_preferred()
-            elif address := self._pop_last_known(now, has_session):
+            elif has_session and (address := self._pop_unconfirmed(now)):
                 return address
             elif self._priority.to_retry:
                 self._retry_preferred()
@@ -230,6 +231,7 @@ class HostProvider:
         self._next_addresses.clear()
         self._fallbacks = _Fallbacks()
         self._end_search()
+        self._has_connected = True
         self._connected_at = trio.current_time()
         self._session_timeout = session_timeout
 
@@ -315,6 +317,12 @@ class HostProvider:
             self._next_addresses = lookup.addresses.copy()
             self._fallbacks.cancel_backoff()
 
+    def _try_early(self, addresses: list[Address]) -> None:
+        """Queue the partial result of an SRV record's lookup. The record keeps its turn in the round."""
+        if not self._has_connected:
+            self._next_addresses += addresses
+            self._resolver.wake()
+
     def _move_to_end(self, host: Host) -> None:
         self.hosts.remove(host)
         self.hosts.append(host)
@@ -386,7 +394,7 @@ class HostProvider:
                 await trio.sleep(pause.take())
                 if self._has_confirmed_address:
                     with trio.move_on_after(PROBE_SECONDS):
-                        await gather(self._probe, self._last_known(host, has_session=True))
+                        await gather(self._probe, self._unconfirmed(host))
 
     async def _probe(self, address: Address) -> None:
         search = self._search
@@ -411,44 +419,42 @@ class HostProvider:
                 return address
         return None
 
-    def _last_known(self, host: Host, has_session: bool) -> list[Address]:
-        """Return the host's last known addresses that the client may use, and that the host's latest lookup
-        does not replace."""
+    def _unconfirmed(self, host: Host) -> list[Address]:
+        """Return the host's last known addresses that its latest lookup does not replace."""
         resolved = {address.host for address in self._lookups.latest[host].addresses}
-        known = [address for address in self._resolver.last_known(host) if address.host not in resolved]
-        return [address for address in known if has_session or address.is_confirmed]
+        return [address for address in self._resolver.last_known(host) if address.host not in resolved]
 
-    def _pop_last_known(self, now: float, has_session: bool) -> Address | None:
+    def _pop_unconfirmed(self, now: float) -> Address | None:
         """Return the next last known address, or None if no address or no time is left in this round."""
         fallbacks = self._fallbacks
         while now < fallbacks.deadline and (fallbacks.addresses or fallbacks.hosts):
             if not fallbacks.addresses:
-                self._queue_last_known(has_session)
+                self._queue_last_known()
             elif not self._resolver.is_outdated(address := fallbacks.addresses.pop()):
                 if self._has_confirmed_address and fallbacks.deadline == inf:
                     fallbacks.begin_backoff(now, _longest_pause(self._failed_rounds) * self.jitter())
                 return address
         return None
 
-    def _queue_last_known(self, has_session: bool) -> None:
-        """Queue the next host's last known addresses. If its lookup is slow, the host keeps its turn in the
+    def _queue_last_known(self) -> None:
+        """Queue the next host's unconfirmed addresses. If its lookup is slow, the host keeps its turn in the
         round, so that the result of the lookup is tried, too."""
         hosts = self._fallbacks.hosts
         # The backoff may suffice for only one attempt, so a preferred host must not always come first.
         host = min(hosts, key=self.hosts.index) if self._has_confirmed_address else hosts[0]
         hosts.remove(host)
-        if known := self._last_known(host, has_session):
+        if known := self._unconfirmed(host):
             self._random.shuffle(known)
             self._fallbacks.addresses = known
             self._move_to_end(host)
 
     async def _wait_for_slow_lookups(self, now: float, has_session: bool) -> None:
         """Wait until a lookup finishes, the round ends, or the last known addresses are due again."""
-        deadline = self._round_deadline
-        if any(self._last_known(host, has_session) for host in self._untried):
-            deadline = min(deadline, now + self._backoff())
-        await self._resolver.wait_for_change(deadline)
-        self._fallbacks.hosts = self._untried.copy()
+        if has_session and any(map(self._resolver.last_known, self._untried)):
+            await self._resolver.wait_for_change(min(self._round_deadline, now + self._backoff()))
+            self._fallbacks.hosts = self._untried.copy()
+        else:
+            await self._resolver.wait_for_change(self._round_deadline)
 
 
 def _longest_pause(doublings: int) -> float:

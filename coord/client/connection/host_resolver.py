@@ -26,15 +26,22 @@ _lookup_threads: Final = ThreadGroup("lookups")
 
 
 class HostResolver:
-    """Resolves `hosts`. `on_result` is called after each successful lookup."""
+    """Resolves `hosts`. `on_result` is called after each successful lookup. If a target of an SRV record is
+    slow, `on_partial_result` gets the addresses of the others, once, and the lookup continues."""
 
-    def __init__(self, hosts: list[Host], random: Random, on_result: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        hosts: list[Host],
+        random: Random,
+        on_result: Callable[[], None],
+        on_partial_result: Callable[[list[Address]], None],
+    ) -> None:
         self.lookups = Lookups(self._query, (OSError, UnicodeError), self._record_end)
         self._hosts = set(hosts)
         self._random = random
         self._on_result = on_result
+        self._on_partial_result = on_partial_result
         self._srv_targets: dict[Host, list[Host]] = {}  # from each SRV record's last successful lookup
-        self._partial_results: dict[Host, list[Address]] = {}  # of SRV records that wait for a slow target
         self._warned_hosts: set[Host] = set()  # hosts for which a warning was logged
         self._changed = trio.Event()
 
@@ -66,14 +73,12 @@ class HostResolver:
         return [(Address(host, ""), _describe(lookup)) for host, lookup in lookups if not lookup.addresses]
 
     def last_known(self, host: Host) -> list[Address]:
-        """Return the addresses that earlier lookups have found. They are unconfirmed, unless they are in the
-        partial result of an SRV record's current lookup."""
+        """Return the addresses that earlier lookups have found, as unconfirmed addresses."""
         if host.port == LOCAL_PORT:
             return []
         targets = self._srv_targets.get(host, [host])
         known = [address for target in targets for address in self.lookups.last_result(target)]
-        confirmed = self._partial_results.get(host, ())
-        return [address._replace(is_confirmed=address in confirmed) for address in known]
+        return [address._replace(is_confirmed=False) for address in known]
 
     def is_outdated(self, address: Address) -> bool:
         """Whether `address` is unconfirmed, and a later lookup has not returned it."""
@@ -95,8 +100,7 @@ class HostResolver:
         return [Address(host, ip) for ip in ips]
 
     async def _resolve_targets(self, record: Host) -> list[Address]:
-        """Return all addresses that resolve, in random order. Raises like `resolve` if there are none.
-        While a target is slow, `last_known` confirms the addresses of the others."""
+        """Return all addresses that resolve, in random order. Raises like `resolve` if there are none."""
         addresses: list[Address] = []
         failures: list[OSError | UnicodeError] = []
         has_address = trio.Event()
@@ -109,18 +113,15 @@ class HostResolver:
             else:
                 has_address.set()
 
-        async def offer_partial_result() -> None:
+        async def report_partial_result() -> None:
             await has_address.wait()
             await trio.sleep(SLOW_TARGET_SECONDS)
-            self._partial_results[record] = addresses  # later targets extend this list
-            self._changed.set()
-            try:
-                await trio.sleep_forever()
-            finally:
-                self._partial_results.pop(record, None)
+            if record in self._hosts:
+                self._on_partial_result(self._random.sample(addresses, len(addresses)))
 
-        async with background_task(offer_partial_result):
-            await gather(add, self._srv_targets[record])
+        targets = self._srv_targets[record]
+        async with background_task(report_partial_result):
+            await gather(add, targets)
         if not addresses:
             raise failures[0]
         self._random.shuffle(addresses)

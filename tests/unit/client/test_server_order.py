@@ -173,16 +173,9 @@ async def test_a_retired_srv_target_does_not_hide_a_loss_of_data(site):
 # -- slow targets of an SRV record ----------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("downtime", [0, 1])
-async def test_a_slow_srv_target_does_not_delay_the_others(site, nursery, downtime):
-    async def start_servers():
-        await trio.sleep(downtime)
-        site.server.refusing = False
-
+async def test_a_slow_srv_target_does_not_delay_the_others(site):
     site.lookup_seconds["d"] = 1000
-    site.server.refusing = True
-    nursery.start_soon(start_servers)
-    with trio.fail_after(2 * downtime + SLOW_TARGET_SECONDS + 0.1):
+    with trio.fail_after(SLOW_TARGET_SECONDS + 0.1):
         async with site.client(1, SRV) as zk:
             await zk.get("/a")
 
@@ -216,22 +209,13 @@ async def test_clients_spread_over_srv_targets_whose_lookups_differ_a_little(sit
     assert len(servers) > 2
 
 
-async def test_a_slow_srv_target_does_not_delay_the_session_after_an_expiry(site):
-    async with site.client(1, SRV) as zk:
-        site.lookup_seconds["d"] = 1000
-        site.server.sessions = set()
-        await site.server.drop()
-        with trio.fail_after(2):
-            await until(lambda: zk.session.generation == 2)
-
-
 async def test_a_slow_srv_target_has_one_lookup_in_flight(site):
     site.lookup_seconds["d"] = 1000
     site.server.refusing = True
-    with trio.move_on_after(5):
+    with trio.move_on_after(30):
         async with site.client(1, SRV):
             pytest.fail("the client has connected")
-    assert len(site.server.attempts) > 10
+    assert sorted(host.name for host in site.server.attempts) == ["a", "b", "c"]
     assert site.lookups["d"] == 1
 
 

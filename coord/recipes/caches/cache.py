@@ -342,6 +342,7 @@ class _CacheUpdater:
         self._order: list[tuple[int, str]] = []  # a heap of the same paths, parents first
         self._unlisted: dict[str, _Listing] = {}  # znodes whose children have to be listed
         self._walking: set[str] = set()  # paths that a walk or a resumption has not finished yet
+        self._missed: set[str] = set()  # the paths in `_unread` that a resumption waits for
         self._has_gap = False  # whether a `Resynced` has not been handled yet
         self._batch_factor = 1  # multiplies ZNODES_PER_REQUEST
         self._reread_timer = RereadTimer()
@@ -387,7 +388,8 @@ class _CacheUpdater:
             return
         for event in missed:
             self._schedule_read(event.path, walk=False)
-        self._walking.update(self._unread, self._unlisted)  # also the reads that were pending before
+        self._missed.update(self._unread)  # also the reads that were pending before
+        self._walking.update(self._missed, self._unlisted)
 
     def _restart_walk(self) -> None:
         """Replace all pending reads with a new walk, because the root could not be read."""
@@ -396,6 +398,7 @@ class _CacheUpdater:
         self._order.clear()
         self._unlisted.clear()
         self._walking.clear()
+        self._missed.clear()
         self._schedule_read(self._tree.root, walk=True)
 
     def _retry_denied(self) -> None:
@@ -466,6 +469,7 @@ class _CacheUpdater:
             heappop(self._order)[1] for _ in range(min(len(self._order), per_request * REQUESTS_PER_ROUND))
         ]
         walks = [self._unread.pop(path) for path in paths]
+        self._missed.difference_update(paths)
         results = await self._read([GetData(path) for path in paths], per_request)
         changes: list[Change] = []
         for number, (path, walk, result) in enumerate(zip(paths, walks, results, strict=True), 1):
@@ -539,8 +543,11 @@ class _CacheUpdater:
         return removals
 
     def _finish_walk(self, path: str) -> None:
-        """Remove `path` from the walk, unless another read of it is scheduled."""
-        if path not in self._unread:
+        """Remove `path` from the walk, unless a walk or a resumption has scheduled another read of it.
+
+        A read for a later event does not count, because a busy znode always has one.
+        """
+        if not self._unread.get(path) and path not in self._missed:
             self._walking.discard(path)
 
     def _publish(self, changes: list[Change]) -> None:

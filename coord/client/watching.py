@@ -55,7 +55,7 @@ from coord.wire.records import (
     Stat,
     WatcherEvent,
 )
-from coord.wire.resumption import MissedChanges
+from coord.wire.resumption import FIRST_REQUEST, MissedChanges, Position
 
 logger = logging.getLogger("coord.client")
 
@@ -508,10 +508,24 @@ def is_on_coord_server(events: Events) -> bool:
     return events._connector.is_coord_server
 
 
-def resumable(events: Events) -> Events:
-    """Prepare a recursive watch for `missed_events`, before it is entered, and return it."""
-    events._position = WatchPosition(events._chroot.to_server_path(events._path))
+def resumable(events: Events, *, reports_acl_notices: bool = False) -> Events:
+    """Prepare a recursive watch for `missed_events`, before it is entered, and return it.
+
+    With `reports_acl_notices`, the watch yields an event of the type NONE when an ACL has changed or has
+    withheld an event. The server sends the next such notice only after `renew_acl_notice` or a reconnect.
+    """
+    path = events._chroot.to_server_path(events._path)
+    events._position = WatchPosition(path, reports_acl_notices=reports_acl_notices)
     return events
+
+
+async def renew_acl_notice(events: Events) -> None:
+    """Ask the server for the next notice of an ACL. The watch's position stays as it is, so the next
+    reconnect still causes a reread."""
+    position = events._position
+    assert position is not None
+    if position.is_supported:
+        await events._send_add_watch(position.path, Position(FIRST_REQUEST, 0, 0).encode())
 
 
 async def missed_events(events: Events) -> list[WatchEvent] | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from coord.client.protocol.calls import WatchFired
-from coord.client.protocol.watch_table import WatchEvent, WatchTable
+from coord.client.protocol.watch_table import WatchEvent, WatchReceiver, WatchTable
 from coord.wire.fast_client import read_event, suffix_of_event
 from coord.wire.records import REPLY_HEADER_BYTES, EventType
 from coord.wire.resumption import NOTICE, Position
@@ -19,7 +19,7 @@ def fire_watches(watches: WatchTable, frame: bytes, zxid: int) -> WatchFired | N
     type_code, path = read_event(frame, REPLY_HEADER_BYTES)
     if type_code not in _EVENT_TYPES:
         if type_code == NOTICE:
-            _apply_notice(watches, path, suffix_of_event(frame, REPLY_HEADER_BYTES))
+            return _apply_notice(watches, path, suffix_of_event(frame, REPLY_HEADER_BYTES))
         return None  # no receiver gets such events
     event = WatchEvent(_EVENT_TYPES[type_code], path, zxid)
     watchers = watches.fire(event)
@@ -31,9 +31,13 @@ def fire_watches(watches: WatchTable, frame: bytes, zxid: int) -> WatchFired | N
     return WatchFired(event, watchers, siblings)
 
 
-def _apply_notice(watches: WatchTable, path: str, suffix: bytes) -> None:
-    for position in watches.positions.values():
+def _apply_notice(watches: WatchTable, path: str, suffix: bytes) -> WatchFired | None:
+    watchers: set[WatchReceiver] = set()
+    for watcher, position in watches.positions.items():
         if not path:
             position.note_tag(Position.from_bytes(suffix))
         elif path == position.path:
             position.require_reread("an ACL has changed, or has withheld an event")
+            if position.reports_acl_notices:
+                watchers.add(watcher)
+    return WatchFired(WatchEvent(EventType.NONE, path), watchers, b"") if watchers else None

@@ -12,8 +12,10 @@ from coord.wire.resumption import FIRST_REQUEST, REREADING, MissedChanges, Posit
 
 
 class WatchPosition:
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, *, reports_acl_notices: bool = False) -> None:
         self.path = path
+        self.reports_acl_notices = reports_acl_notices
+        """Whether the watch's receiver gets an event of the type NONE for each notice of an ACL."""
         self.is_supported = True
         """False if the last server that answered does not know the extension."""
         self._gap: Position | None = Position(FIRST_REQUEST, 0, 0)

@@ -5,11 +5,14 @@
 - An event marks a znode as *outdated*, and `refresh` reads only those. After a reconnect, a coord server
   reports what has changed. Otherwise all are outdated.
 - The cache has no task of its own, and serves one consumer. `refresh` and `wait` can be cancelled safely,
-  because a znode stays outdated until its new value is stored.
+  because a znode stays outdated until its new value is stored, and `wait` returns at once until a refresh
+  has finished.
 - Events are taken only between reads, so a read never clears a mark that is newer than its result.
 - A state is stored only while its topic's record lists the partition.
 - A damaged topic is in `damaged_topics` instead of `topics`. `damaged_states` has the reason for each state
   that is invalid, unreadable or lost.
+- The server withholds the events of unreadable znodes. After its notice of an ACL, the cache looks for the
+  topics and states that it lacks. It does not read the others again.
 
 Synopsis::
 
@@ -44,7 +47,7 @@ from coord import (
 )
 from coord.client.compound_operations import read_or_watch
 from coord.client.versions import version_without_data
-from coord.client.watching import is_on_coord_server, missed_events, resumable
+from coord.client.watching import is_on_coord_server, missed_events, renew_acl_notice, resumable
 from coord.internal.retry import Retry
 from coord.recipes.caches.cache import RereadTimer
 from coord.recipes.kafka.batches import READ_BATCH, split
@@ -69,7 +72,8 @@ WATCHED_ROOT: Final = "/brokers"
 themselves, so the cache watches its parent."""
 
 UNREADABLE_SECONDS: Final = 5.0
-"""How often an unreadable znode is read again. A change to its ACL causes no event."""
+"""How often an unreadable znode is read again, because a change to its ACL causes no event. A notice of an
+ACL waits for the same timer, which limits the requests that a busy unreadable znode can cause."""
 
 RECONCILIATIONS_MAX: Final = 10
 """How often a refresh tries to read matching records and states, so that constant moves cannot starve it."""
@@ -132,6 +136,8 @@ class TopicCache:
         """Whether to trust no zxid in a new session, unless the server confirms that it has our history."""
         self._generation = zk.session.generation
         self._has_gap = False  # whether a `Resynced` has not been handled yet
+        self._has_acl_notice = False  # whether the server sends no further notice until we renew it
+        self._may_lack_znodes = False  # whether an ACL may have withheld the creation of a topic or a state
         self._identity = identity
         self._is_identity_outdated = True
         self._prefix = f"{chroot}{TOPICS}/"
@@ -143,6 +149,7 @@ class TopicCache:
         self._missing_states: dict[TopicPartition, None] = {}  # not yet known to be new or lost
         self._reread_damaged_at = math.inf
         self._must_repeat = False  # whether the results of the current reads may not belong together
+        self._is_refresh_unfinished = False
         self._reread_timer = RereadTimer()
         self._is_timed_reread = False
         self._quiet_since = 0.0  # the time of the last event or complete read
@@ -175,6 +182,7 @@ class TopicCache:
         a replica only if the znodes really say so.
         """
         await trio.lowlevel.checkpoint()
+        self._is_refresh_unfinished = True
         mismatches: set[tuple[TopicPartition, int, int]] = set()
         reconciliations = RECONCILIATIONS_MAX if consistent else 0
         while True:
@@ -184,7 +192,7 @@ class TopicCache:
                 self._take_events()
                 while self._has_gap:
                     await self._resume()
-                self._invalidate_unreadable()
+                await self._invalidate_unreadable()
                 self._must_repeat = False
                 session_id = self.zk.session.id
                 await (self._read_all() if self._is_all_outdated else self._read_outdated())
@@ -194,6 +202,7 @@ class TopicCache:
                 await self._verify_identity()
                 self._take_events()
                 if not self._must_repeat:
+                    self._is_refresh_unfinished = False
                     self.session_id = session_id
                     self.changed_topics, self._changed_topics = self._changed_topics, set()
                     changed, self._changed = self._changed, {}
@@ -204,7 +213,7 @@ class TopicCache:
         """Wait until `refresh` may have something to report, or `observe` has been called."""
         assert self.events is not None
         is_outdated = self._has_gap or self._is_all_outdated or self._outdated_topics or self._outdated_states
-        if is_outdated or self._changed or self._changed_topics:
+        if is_outdated or self._is_refresh_unfinished or self._changed or self._changed_topics:
             await trio.lowlevel.checkpoint()
             return
         is_connected = self.zk.session.state.value in (
@@ -246,6 +255,10 @@ class TopicCache:
             self._has_gap = self._is_identity_outdated = self._must_repeat = True
             self.observe(event)
             return
+        if event.type == EventType.NONE:
+            self._has_acl_notice = True
+            self._schedule_unreadable()
+            return
         self._reread_timer.note_event(event)
         self._quiet_since = trio.current_time()
         if not event.path.startswith(self._prefix):
@@ -257,6 +270,11 @@ class TopicCache:
             case [topic]:
                 self._outdated_topics.add(topic)
                 self._must_repeat |= event.type == EventType.DELETED and topic in self.topics
+            case [topic, "partitions", number] if number.isdecimal():
+                # This znode decides whether a partition without a state is new or has lost it.
+                key = TopicPartition(topic, int(number))
+                if key not in self.states and self.replicas(key) is not None:
+                    self._outdated_states[key] = None
             case [topic, "partitions", number, "state"] if number.isdecimal():
                 key = TopicPartition(topic, int(number))
                 stored = self.states.get(key)
@@ -423,14 +441,33 @@ class TopicCache:
 
     def _note_unreadable(self, error: NoAuth) -> str:
         """Schedule another read, and return the reason for the damage."""
-        self._reread_damaged_at = min(self._reread_damaged_at, trio.current_time() + UNREADABLE_SECONDS)
+        self._schedule_unreadable()
         return f"the znode cannot be read: {error}"
 
-    def _invalidate_unreadable(self) -> None:
+    def _schedule_unreadable(self) -> None:
+        self._reread_damaged_at = min(self._reread_damaged_at, trio.current_time() + UNREADABLE_SECONDS)
+
+    async def _invalidate_unreadable(self) -> None:
         if trio.current_time() >= self._reread_damaged_at:
+            if self._has_acl_notice:
+                assert self.events is not None
+                await renew_acl_notice(self.events)  # before the reads, so that a later repair has a notice
+                self._has_acl_notice = False
+                self._may_lack_znodes = True
             self._reread_damaged_at = math.inf
             self._outdated_topics.update(self.damaged_topics)
             self.invalidate_states(key for key in self.damaged_states if self.states.get(key) is _UNREADABLE)
+        if self._may_lack_znodes:
+            await self._invalidate_unknown()
+            self._may_lack_znodes = False
+
+    async def _invalidate_unknown(self) -> None:
+        """Mark the topics that were created or deleted without an event, and the states that we lack."""
+        with suppress(NoAuth):  # the repair of this ACL will cause another notice
+            names = await read_or_watch(self.zk, self.zk.children, self.chroot + TOPICS, None) or []
+            self._outdated_topics.update(self.topics.keys() ^ names)
+        for topic in self.topics:
+            self.invalidate_states(key for key in self.partitions(topic) if key not in self.states)
 
     def _log_damage(self, changed: Collection[TopicPartition]) -> None:
         """Log new damage, once for each topic. Without events, every new cache would log it again."""
@@ -462,11 +499,13 @@ async def watch_topics(
     zk: Client, chroot: str, observe: Observer = ignore_event, identity: ClusterIdentity | None = None
 ) -> AsyncIterator[TopicCache]:
     """Yield a cache that follows the topics during the block. It is empty until its first refresh."""
+
+    def watch(path: str) -> Events:
+        return resumable(zk.add_watch(chroot + path, recursive=True), reports_acl_notices=True)
+
     async with AsyncExitStack() as stack:
         try:
-            events = await stack.enter_async_context(
-                resumable(zk.add_watch(chroot + WATCHED_ROOT, recursive=True))
-            )
+            events = await stack.enter_async_context(watch(WATCHED_ROOT))
         except BadArguments:  # the client has a non-recursive persistent watch on that path
-            events = await stack.enter_async_context(resumable(zk.add_watch(chroot + TOPICS, recursive=True)))
+            events = await stack.enter_async_context(watch(TOPICS))
         yield TopicCache(zk, chroot, events, observe, identity)

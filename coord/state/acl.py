@@ -84,6 +84,15 @@ class AccessList:
             if identity == ANYONE:
                 self.anyone |= perms
 
+    @classmethod
+    def from_encoded(cls, encoded: bytes) -> AccessList:
+        """Return a list with this value of `encoded`. It is not interned, so it does not count as in use."""
+        reader = Reader(encoded)
+        entries = []
+        while reader.position < len(encoded):
+            entries.append(ACL.read(reader))
+        return cls(tuple(entries))
+
     def __repr__(self) -> str:
         return f"AccessList({self.entries!r})"
 

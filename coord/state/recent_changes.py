@@ -3,7 +3,7 @@
 - The history has every change after the zxid `start`, with a zxid that is not lower than the change's own.
 - It only packs each batch's changes, and never indexes them. A write thus costs little, and a batch leaves
   only a few objects behind, however many changes it has.
-- It has its own copy of each ACL. The tree counts an ACL as in use for as long as anything refers to it.
+- It keeps only the encoding of each ACL. The tree counts an ACL as in use while anything refers to it.
 - It takes at most `bytes_max`, plus the pending changes of one batch.
 
 docs/design/resuming_caches.md has the design.
@@ -11,41 +11,43 @@ docs/design/resuming_caches.md has the design.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterator
-from itertools import takewhile
+from itertools import islice
+from operator import attrgetter, itemgetter
 from sys import getsizeof
 from typing import Final, NamedTuple
 
-from coord.state.acl import AccessList
 from coord.state.writes import Change
 
 BATCH_BYTES: Final = 200
 CHANGE_BYTES: Final = 9
 """The memory of a packed batch without its paths: a constant, and the type and the ACL of each change."""
-ACL_BYTES: Final = 600
-ACL_BYTES_FACTOR: Final = 12
-"""The memory of an ACL's copy: a constant, and a multiple of its encoded size."""
+ACL_BYTES: Final = 200
+"""The memory of an ACL without its encoding."""
 BATCH_CHANGES_MAX: Final = 100_000
 """A batch with more changes empties the history, because packing or unpacking it would take too long."""
 EPOCHS_MAX: Final = 1000
 
 _SEPARATOR: Final = "\0"  # no path contains it
+_type_of: Final = itemgetter(0)
+_path_of: Final = itemgetter(1)
 
 
-class _PackedBatch(NamedTuple):
+class PackedBatch(NamedTuple):
     zxid: int
     types: bytes
     paths: str
-    acls: tuple[AccessList, ...]
+    acls: tuple[bytes, ...]
 
     @property
     def size(self) -> int:
         return BATCH_BYTES + CHANGE_BYTES * len(self.types) + getsizeof(self.paths)
 
-
-def _size_of(acl: AccessList) -> int:
-    return ACL_BYTES + ACL_BYTES_FACTOR * len(acl.encoded)
+    def changes(self) -> Iterator[tuple[int, str, bytes]]:
+        """Return the type, the path and the encoded ACL of each change."""
+        return zip(self.types, self.paths.split(_SEPARATOR), self.acls, strict=True)
 
 
 class RecentChanges:
@@ -56,9 +58,9 @@ class RecentChanges:
         self.epoch = 0
         self._bytes_max = bytes_max
         self._bytes = 0
-        self._batches: deque[_PackedBatch] = deque()
-        self._acls: dict[bytes, AccessList] = {}  # the copies, by their encoding
-        self._acl_uses: dict[AccessList, int] = {}  # the number of batches that refer to each ACL
+        self._batches: deque[PackedBatch] = deque()
+        self._acls: dict[bytes, bytes] = {}  # one object for each encoding, even if the ACL is created again
+        self._acl_uses: dict[bytes, int] = {}  # the number of batches that refer to each ACL
         self._tags = {0: 0}  # by epoch
         self._ends: dict[int, int] = {}  # the last zxid of each epoch that has ended
 
@@ -84,30 +86,29 @@ class RecentChanges:
 
     def pack(self, zxid: int) -> None:
         """Move the pending changes, the last of which has at most this zxid, into the history."""
-        if not self.pending:
+        pending = self.pending
+        if not pending:
             return
-        if len(self.pending) > BATCH_CHANGES_MAX:
+        room = self._bytes_max - BATCH_BYTES - CHANGE_BYTES * len(pending)
+        if room < 0 or len(pending) > BATCH_CHANGES_MAX or sum(map(len, map(_path_of, pending))) > room:
             self._forget_up_to(zxid)
             return
-        types, paths, acls = zip(*self.pending, strict=True)
-        self.pending.clear()
-        copies = {acl: self._copy_of(acl) for acl in set(acls)}
-        for copy in set(copies.values()):
-            self._acl_uses[copy] += 1
-        batch = _PackedBatch(zxid, bytes(types), _SEPARATOR.join(paths), tuple(map(copies.__getitem__, acls)))
-        self._batches.append(batch)
-        self._bytes += batch.size
+        paths = _SEPARATOR.join(map(_path_of, pending))
+        encodings = [acl.encoded for _, _, acl in pending]
+        acls = tuple(map(self._acls.setdefault, encodings, encodings))
+        self._append(PackedBatch(zxid, bytes(map(_type_of, pending)), paths, acls))
+        pending.clear()
         while self._bytes > self._bytes_max:
             self._drop_oldest()
 
-    def _copy_of(self, acl: AccessList) -> AccessList:
-        copy = self._acls.get(acl.encoded)
-        if copy is None:
-            copy = AccessList(acl.entries)
-            self._acls[copy.encoded] = copy
-            self._acl_uses[copy] = 0
-            self._bytes += _size_of(copy)
-        return copy
+    def _append(self, batch: PackedBatch) -> None:
+        self._batches.append(batch)
+        self._bytes += batch.size
+        for acl in set(batch.acls):
+            uses = self._acl_uses.get(acl, 0)
+            self._acl_uses[acl] = uses + 1
+            if not uses:
+                self._bytes += ACL_BYTES + len(acl)
 
     def _drop_oldest(self) -> None:
         batch = self._batches.popleft()
@@ -117,8 +118,8 @@ class RecentChanges:
             self._acl_uses[acl] -= 1
             if not self._acl_uses[acl]:
                 del self._acl_uses[acl]
-                del self._acls[acl.encoded]
-                self._bytes -= _size_of(acl)
+                del self._acls[acl]
+                self._bytes -= ACL_BYTES + len(acl)
 
     def _forget_up_to(self, zxid: int) -> None:
         self.pending.clear()
@@ -133,12 +134,7 @@ class RecentChanges:
         epoch = zxid >> 32
         return self._tags.get(epoch) == tag and zxid <= self._ends.get(epoch, applied)
 
-    def changes_after(self, zxid: int) -> Iterator[tuple[int, str, AccessList]]:
-        """Return the packed changes after `zxid`, and perhaps some earlier ones of the same batch. The
-        history may change while the caller iterates."""
-        batches = list(takewhile(lambda batch: batch.zxid > zxid, reversed(self._batches)))
-        return (
-            change
-            for batch in batches
-            for change in zip(batch.types, batch.paths.split(_SEPARATOR), batch.acls, strict=True)
-        )
+    def batches_after(self, zxid: int) -> list[PackedBatch]:
+        """Return the batches that have changes after `zxid`, newest first."""
+        count = len(self._batches) - bisect_right(self._batches, zxid, key=attrgetter("zxid"))
+        return list(islice(reversed(self._batches), count))

@@ -18,13 +18,12 @@ because removing millions of them at once would stall the server for seconds.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterator, Sequence
+from collections.abc import Collection, Container, Hashable, Iterator, Sequence
 from operator import countOf
 from typing import Final, Generic, Protocol, TypeVar
 
 from coord.errors import ErrorCode
 from coord.limits import CHEAP_COST_MAX, PATHS_PER_COST, STEP_COST, WATCH_BYTES, WATCHES_BYTES_MAX
-from coord.state.acl import AccessList
 from coord.state.path_index import PathIndex
 from coord.state.refused import Refused
 from coord.state.writes import Change
@@ -156,8 +155,9 @@ class Watches(Generic[W]):
 
     # -- events -----------------------------------------------------------------------------------------
 
-    def fire(self, change: Change) -> Collection[W]:
-        """Remove the one-shot watches for `change`, and return the watchers that get an event, each once."""
+    def fire(self, change: Change, withheld: set[W] | None = None) -> Collection[W]:
+        """Remove the one-shot watches for `change`, and return the watchers that get an event, each once.
+        Add those that may not read the znode to `withheld`."""
         if not self.watchers:
             return ()
         type_, path, acl = change
@@ -176,20 +176,21 @@ class Watches(Generic[W]):
             receivers = {watcher: None for watcher in receivers if watcher not in self._dropped}
         if not receivers or acl.anyone & _READ:
             return receivers
-        return [watcher for watcher in receivers if acl.allows(_READ, watcher.identities)]
+        allowed = [watcher for watcher in receivers if acl.allows(_READ, watcher.identities)]
+        if withheld is not None and len(allowed) < len(receivers):
+            withheld.update(receivers.keys() - allowed)
+        return allowed
 
-    def take_acl_notices(self, path: str, withheld_by: AccessList | None = None) -> list[tuple[str, W]]:
-        """Return the recursive watches over `path` that need a notice, with their watchers. The cause is a
-        setACL, or else an event that only some watchers get, because it is `withheld_by` that ACL."""
+    def take_acl_notices(self, path: str, affected: Container[W]) -> list[tuple[str, W]]:
+        """Return the recursive watches of the `affected` watchers over `path` that need a notice, with their
+        watchers. The cause is a setACL, or an event that was withheld from them."""
         due: list[tuple[str, W]] = []
         for watched in self._recursive_paths.covering(path) if self.resuming else ():
             watchers: dict[W, None] = {}
             _collect(watchers, self._tables[_RECURSIVE][watched])
-            for watcher in watchers:
+            for watcher in filter(affected.__contains__, watchers):
                 notified = self.resuming.get(watcher)
-                if notified is None or watched in notified:
-                    continue
-                if withheld_by is None or not withheld_by.allows(_READ, watcher.identities):
+                if notified is not None and watched not in notified:
                     notified.add(watched)
                     due.append((watched, watcher))
         return due

@@ -514,7 +514,9 @@ class Connection:
                 self._submit_noop()
             elif head.op != _SYNC:
                 self._long_read = LongRead(context, self, head.op, head.request[4:])
-                context.scheduler.add_read(self, self._long_read.estimated_cost)
+                context.scheduler.add_read(
+                    self, self._long_read.estimated_cost, is_scan=self._long_read.is_scan
+                )
             elif self._syncs_covered:
                 self._syncs_covered -= 1
                 self._finish_sync()

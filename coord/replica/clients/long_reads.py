@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol
 from coord.errors import ErrorCode, ProtocolError
 from coord.limits import CHEAP_COST_MAX, REPLY_BYTES_MAX, REPLY_BYTES_PER_COST, REQUEST_BYTES_PER_COST
 from coord.replica.clients.context import ConnectionContext
-from coord.replica.clients.resumption import has_position, resume_watch
+from coord.replica.clients.resumption import has_position, may_need_long_scan, resume_watch
 from coord.replica.clients.watch_events import NO_ZXID, pack_event
 from coord.state.reads import LONG_READS, Caller, set_watches
 from coord.state.refused import Refused, ReplyTooLarge
@@ -70,6 +70,7 @@ class LongRead:
 
     def __init__(self, context: ConnectionContext[Any], client: ReadingClient, op: int, body: bytes) -> None:
         self.estimated_cost = self._last_step_cost = estimate_cost(context, client, op, body)
+        self.is_scan = op == _ADD_WATCH and may_need_long_scan(context.machine.tree, body)
         self.is_finished = False
         self.err, self.reply = 0, b""
         self.exceeded_limit = ""  # the name of the limit, if the reply was too large

@@ -9,17 +9,17 @@ from __future__ import annotations
 from hashlib import blake2b
 from typing import Any, Final
 
-from coord.errors import ErrorCode
-from coord.limits import MISSED_CHANGES_MAX, MISSED_PATHS_BYTES_MAX, PATHS_PER_COST, STEP_COST
+from coord.errors import ErrorCode, ProtocolError
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.clients.watch_events import NO_ZXID, pack_event, send_acl_notices
+from coord.state.missed_changes import ACL_CHANGED, SHORT_SCAN_COST, RereadCost, find_changes, is_within
 from coord.state.quotas import QUOTA
 from coord.state.reads import READS, Caller
 from coord.state.refused import Refused
-from coord.state.steps import STEP, ReadSteps
+from coord.state.steps import ReadSteps
+from coord.state.tree import Tree
 from coord.wire.log_entry import Identities
-from coord.wire.paths import ROOT
-from coord.wire.records import AddWatchMode, AddWatchRequest, EventType, Op, PathRequest, Perms
+from coord.wire.records import AddWatchMode, AddWatchRequest, Op, PathRequest
 from coord.wire.resumption import (
     FIRST_REQUEST,
     NOTICE,
@@ -33,8 +33,6 @@ from coord.zab.history import epoch_of
 SILENT_OPS: Final = frozenset(map(int, (Op.SET_ACL, Op.LAST_CHANGES)))
 """The entries that change what a client reads, but cause no event."""
 
-_ACL_CHANGED: Final = EventType.DATA_WATCH_REMOVED
-"""The type of a setACL in the history. No other change has it."""
 _LONG_MAX: Final = 2**63 - 1
 
 
@@ -44,10 +42,6 @@ def _hash_of(value: object) -> int:
 
 def _hash_of_identities(identities: Identities) -> int:
     return _hash_of(sorted(map(tuple, identities)))
-
-
-def _is_within(path: str, root: str) -> bool:
-    return path.startswith(root) and (root in (ROOT, path) or path[len(root)] == "/")
 
 
 class ChangeRecorder:
@@ -85,13 +79,24 @@ class ChangeRecorder:
             context.recent.restart(context.machine.zxid, context.recent.tag)
             return
         path = PathRequest.from_bytes(body).path
-        context.recent.pending.append((_ACL_CHANGED, path, context.machine.tree.nodes[path].acl))
-        send_acl_notices(context.watches, path)
+        context.recent.pending.append((ACL_CHANGED, path, context.machine.tree.nodes[path].acl))
+        send_acl_notices(context.watches, path, context.watches.resuming)
 
 
 def has_position(body: bytes) -> bool:
     """Whether the body of an addWatch has further fields."""
     return len(body) > plain_add_watch_length(body)
+
+
+def may_need_long_scan(tree: Tree, body: bytes) -> bool:
+    """Whether an addWatch with a position resumes a cache that is large enough to justify a long scan."""
+    try:
+        root = AddWatchRequest.from_bytes(body).path
+        since = Position.from_bytes(body, plain_add_watch_length(body))
+    except ProtocolError:
+        return False  # `resume_watch` reports it
+    resumes = since.zxid not in (FIRST_REQUEST, REREADING)
+    return resumes and not RereadCost(tree, root).is_below(SHORT_SCAN_COST)
 
 
 def resume_watch(context: ConnectionContext[Any], client: Caller, body: bytes) -> ReadSteps[bytes]:
@@ -107,7 +112,8 @@ def resume_watch(context: ConnectionContext[Any], client: Caller, body: bytes) -
     if since.zxid != FIRST_REQUEST:
         missed.reread_reason = _reason_to_reread(context, client, request.path, since)
         if not missed.reread_reason:
-            missed = yield from _find_changes(context, client, request.path, since.zxid)
+            batches = context.recent.batches_after(since.zxid)
+            missed = yield from find_changes(context.machine.tree, client, request.path, batches)
         if missed.reread_reason:
             context.totals.watch_rereads += 1
         else:
@@ -126,34 +132,6 @@ def _reason_to_reread(context: ConnectionContext[Any], client: Caller, root: str
         return "the server may have been restored or replaced"
     if since.identities != _hash_of_identities(client.identities):
         return "the client's credentials or its address have changed"
-    if context.machine.tree.quotas and (_is_within(QUOTA, root) or _is_within(root, QUOTA)):
+    if context.machine.tree.quotas and (is_within(QUOTA, root) or is_within(root, QUOTA)):
         return "the statistics of quotas change without events"
     return ""
-
-
-def _find_changes(
-    context: ConnectionContext[Any], client: Caller, root: str, zxid: int
-) -> ReadSteps[MissedChanges]:
-    deleted: dict[str, None] = {}
-    written: dict[str, None] = {}
-    size = 0
-    cost = 0
-    for type_, path, acl in context.recent.changes_after(zxid):
-        cost += 1
-        if cost >= STEP:
-            yield min(cost // PATHS_PER_COST, STEP_COST)
-            cost = 0
-        if type_ == EventType.CHILDREN_CHANGED or not _is_within(path, root):
-            continue
-        if type_ == _ACL_CHANGED:
-            return MissedChanges("an ACL has changed", [], [])
-        if not acl.anyone & Perms.READ:
-            cost += len(acl.entries)
-            if not acl.allows(Perms.READ, client.identities):
-                return MissedChanges("a znode has changed that the client may not read", [], [])
-        paths = deleted if type_ == EventType.DELETED else written
-        size += 0 if path in paths else len(path.encode())
-        paths[path] = None
-        if len(deleted) + len(written) > MISSED_CHANGES_MAX or size > MISSED_PATHS_BYTES_MAX:
-            return MissedChanges("too many znodes have changed", [], [])
-    return MissedChanges("", list(deleted), list(written))

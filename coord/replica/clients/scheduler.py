@@ -2,12 +2,13 @@
 
 Work is measured in *cost units*. One unit is a small request, about ten microseconds (see `limits`). A
 connection serves its requests as they arrive, and subtracts their cost from `Scheduler.budget`. All other
-work waits in one of five queues:
+work waits in one of six queues:
 
 - `queued_connects`: clients that connect or disconnect;
 - `backlog`: connections that have received more requests than their share allowed;
 - medium reads, which need at most one step;
 - long reads. Only the first one is in progress, which bounds their memory;
+- scans of the recent changes for large caches, which must not hold up any other read;
 - cleanup: the watches of closed connections.
 
 `run` divides a budget among the queues, in proportion to their waiting clients (see `QUEUE_WEIGHT_MAX`). A
@@ -91,6 +92,7 @@ class Scheduler(Generic[C]):
         self.backlog: dict[C, None] = {}
         self.queued_connects: _Queue[Job] = _Queue()
         self._medium_reads, self._long_reads = _Queue(may_read), _Queue(may_read)
+        self._scans = _Queue(may_read)
         self._cleanups: _Queue[Job] = _Queue()
 
     # -- budgets --------------------------------------------------------------------------------------
@@ -126,8 +128,13 @@ class Scheduler(Generic[C]):
     def add_connect(self, job: Job) -> None:
         self.queued_connects.append(job)
 
-    def add_read(self, connection: C, estimated_cost: int) -> None:
-        (self._long_reads if estimated_cost > STEP_COST else self._medium_reads).append(connection)
+    def add_read(self, connection: C, estimated_cost: int, *, is_scan: bool = False) -> None:
+        if is_scan:
+            self._scans.append(connection)
+        elif estimated_cost > STEP_COST:
+            self._long_reads.append(connection)
+        else:
+            self._medium_reads.append(connection)
 
     def add_cleanup(self, job: Job) -> None:
         """Queue a job, unless it is queued already."""
@@ -139,8 +146,8 @@ class Scheduler(Generic[C]):
         """Whether `run` has something to do."""
         if self.backlog or self.queued_connects or self._cleanups:
             return True
-        if self._medium_reads or self._long_reads:
-            return self._medium_reads.is_ready or self._long_reads.is_ready
+        if self._medium_reads or self._long_reads or self._scans:
+            return self._medium_reads.is_ready or self._long_reads.is_ready or self._scans.is_ready
         return False
 
     def run(self) -> None:
@@ -149,6 +156,7 @@ class Scheduler(Generic[C]):
             self.queued_connects,
             self._medium_reads,
             self._long_reads,
+            self._scans,
             self._cleanups,
         ]
         backlog_weight = min(len(self.backlog), QUEUE_WEIGHT_MAX)

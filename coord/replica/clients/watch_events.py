@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from operator import attrgetter
 from struct import Struct
 from typing import Any, Final
 
 from coord.replica.stats import Distribution, ServerStats
-from coord.state.acl import AccessList
 from coord.state.reads import ends_of_siblings
 from coord.state.tree import Tree
 from coord.state.watches import Watches
 from coord.state.writes import Change
-from coord.wire.records import EventType, KeeperState, Perms, Xid
+from coord.wire.records import EventType, KeeperState, Xid
 from coord.wire.resumption import NOTICE
 
 _HEAD: Final = Struct(">iiqiiii")
 """The frame's length, a `ReplyHeader`, and a `WatcherEvent` up to the length of its path."""
 _CONNECTED: Final = int(KeeperState.SYNC_CONNECTED)
-_READ: Final = int(Perms.READ)
 NO_ZXID: Final = -1
 """The zxid of an event that setWatches reports for a past change, whose zxid is unknown."""
 
@@ -47,11 +45,15 @@ def fire_watches(
     A client that waits in a queue also learns from a deletion who is first now, which saves it a read.
     """
     contenders = watches.contenders
+    withheld: set[Any] | None = set() if watches.resuming else None
     for change in changes:
-        type_, path, acl = change
-        if watches.resuming and not acl.anyone & _READ and type_ is not EventType.CHILDREN_CHANGED:
-            send_acl_notices(watches, path, withheld_by=acl)
-        if not (watchers := watches.fire(change)):
+        type_, path, _ = change
+        watchers = watches.fire(change, withheld)
+        if withheld:
+            if type_ is not EventType.CHILDREN_CHANGED:
+                send_acl_notices(watches, path, withheld)
+            withheld.clear()
+        if not watchers:
             continue
         WATCH_COUNT_METRICS[type_](totals).add(len(watchers))
         frame = pack_event(type_, path, zxid)
@@ -64,7 +66,7 @@ def fire_watches(
                 watcher.event(frame)
 
 
-def send_acl_notices(watches: Watches[Any], path: str, withheld_by: AccessList | None = None) -> None:
+def send_acl_notices(watches: Watches[Any], path: str, affected: Container[Any]) -> None:
     """Tell the caches over `path` to reread after their next reconnect. See `Watches.take_acl_notices`."""
-    for watched, watcher in watches.take_acl_notices(path, withheld_by):
+    for watched, watcher in watches.take_acl_notices(path, affected):
         watcher.event(pack_event(NOTICE, watched, NO_ZXID))

@@ -184,7 +184,7 @@ async def test_too_many_changes_cause_a_reread(caplog) -> None:
     async with embedded_server() as server, cached(server) as scene:
         async with scene.gap():
             for number in range(25):
-                await scene.admin.create(f"/tree/{'n' * 45_000}{number}")
+                await scene.admin.create(f"/tree/{'n' * 45_000}{number}", bytes(50_000))
         assert len(scene.tree) == 80
         assert "too many znodes" in caplog.text
 
@@ -285,6 +285,45 @@ def test_a_reason_during_a_request_stays_for_the_next_one() -> None:
     assert position.begin_request().zxid == REREADING
     position.abandon_request()
     assert position.begin_request().zxid == REREADING
+
+
+def packed(recent, zxid, *changes):
+    recent.pending.extend((EventType.DATA_CHANGED, path, acl) for path, acl in changes)
+    recent.pack(zxid)
+
+
+def long_acl(tenant):
+    return AccessList(tuple(ACL(Perms.READ, Id("ip", f"10.0.{tenant}.{number}")) for number in range(50)))
+
+
+def test_large_acls_do_not_evict_each_other() -> None:
+    recent = RecentChanges(100_000)
+    acls = [long_acl(tenant) for tenant in range(20)]
+    for zxid in range(1, 101):
+        packed(recent, zxid, ("/a", acls[zxid % 20]))
+    assert recent.start == 0
+
+
+def test_an_acl_that_is_created_again_is_stored_once() -> None:
+    recent = RecentChanges(100_000)
+    for zxid in (1, 2):
+        packed(recent, zxid, ("/a", long_acl(0)))
+    newer, older = recent.batches_after(0)
+    assert newer.acls[0] is older.acls[0]
+
+
+@pytest.mark.parametrize("bytes_max", [0, 10_000])
+def test_a_batch_that_exceeds_the_history_is_not_packed(bytes_max) -> None:
+    recent = RecentChanges(bytes_max)
+    changes = [("/" + "a" * 100_000, AccessList(tuple(OPEN_ACL)))] * 50
+    tracemalloc.start()
+    try:
+        packed(recent, 7, *changes)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 1_000_000
+    assert (recent.start, recent.pending, recent.batches_after(0)) == (7, [], [])
 
 
 def test_a_zxid_beyond_the_end_of_its_epoch_is_unknown() -> None:

@@ -5,8 +5,8 @@ connected, and then during a gap in which they cannot connect. Members restart, 
 backup and reuse their zxids. The writes then end, and the caches reconnect. As soon as a cache is not stale,
 it must equal the readable tree. docs/design/resuming_caches.md has the rules of a resumption.
 
-In the last rounds, a member is cut off and serves a cache in read-only mode. It then catches up with a
-snapshot, while the cache's client keeps reading.
+In further rounds, a member is cut off and serves a cache in read-only mode. It then catches up with a
+snapshot, while the cache's client keeps reading. The run ends with the rounds of `topic_views.py`.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from coord.zab.interfaces import WriteBatch
 from tests.robustness.simulation.recipes.network import SESSION_SECONDS, ClientNetwork
 from tests.robustness.simulation.recipes.run import TICK_SECONDS, RecipeRun
 from tests.robustness.simulation.recipes.snapshot_disk import SnapshotDisk
+from tests.robustness.simulation.recipes.topic_views import UNREADABLE, TopicRounds
 from tests.support.waiting import until
 
 ROUNDS: Final = 4
@@ -43,7 +44,6 @@ HISTORY_SIZES_KB: Final = [4, 8, 8192]
 ROOT: Final = "/tree"
 PATHS: Final = ["/".join([ROOT, *names]) for depth in (1, 2, 3) for names in product("abc", repeat=depth)]
 READABLE: Final = [ACL(Perms.ALL, Id("world", "anyone"))]
-UNREADABLE: Final = [ACL(Perms.ALL & ~Perms.READ, Id("world", "anyone"))]
 
 Contents = dict[str, tuple[bytes | None, int, int]]
 """The data, czxid and mzxid of each znode."""
@@ -67,6 +67,7 @@ class CacheRun(RecipeRun):
             writers = ClientNetwork(ensemble, choices, self._note, self.injected)
             self.messages = readers.messages
             await Rounds(readers, writers, self._done).run()
+            await TopicRounds(readers, writers, self._done).run()
 
 
 class RefusingNetwork(ClientNetwork):
@@ -182,7 +183,7 @@ class Rounds:
     # -- read-only mode ---------------------------------------------------------------------------------
 
     async def _run_read_only_rounds(self) -> None:
-        """These rounds come last and cut off the same member, because it cannot restart after a snapshot."""
+        """These rounds come late and cut off the same member, because it cannot restart after a snapshot."""
         await self._restore([_back_up(member) for member in self._ensemble.members])  # onto `SnapshotDisk`s
         member = self._random.choice(self._ensemble.members)
         for _ in range(READ_ONLY_ROUNDS):

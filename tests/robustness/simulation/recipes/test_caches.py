@@ -23,5 +23,7 @@ def test_a_cache_that_is_not_stale_equals_the_readable_tree():
         "crash of one member",
         "expired sessions",
         "snapshot at a read-only member",
+        "repaired ACL of a topic",
+        "expired session of a topic view",
     ]
     run_until_seen(faults, injected_faults, at_most=30)

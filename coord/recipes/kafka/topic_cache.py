@@ -134,6 +134,9 @@ class TopicCache:
         self.observe = observe
         self.belongs_to_session = False
         """Whether to trust no zxid in a new session, unless the server confirms that it has our history."""
+        self.keeps_lost_states = False
+        """Whether a state stays lost when its partition's own znode is recreated. A controller would
+        otherwise write a first state while an operator restores the real one."""
         self._generation = zk.session.generation
         self._has_gap = False  # whether a `Resynced` has not been handled yet
         self._has_acl_notice = False  # whether the server sends no further notice until we renew it
@@ -273,8 +276,8 @@ class TopicCache:
             case [topic, "partitions", number] if number.isdecimal():
                 # This znode decides whether a partition without a state is new or has lost it.
                 key = TopicPartition(topic, int(number))
-                if key not in self.states and self.replicas(key) is not None:
-                    self._outdated_states[key] = None
+                if key in self.damaged_states or event.type == EventType.DELETED:
+                    self._invalidate_missing([key])
             case [topic, "partitions", number, "state"] if number.isdecimal():
                 key = TopicPartition(topic, int(number))
                 stored = self.states.get(key)
@@ -467,7 +470,13 @@ class TopicCache:
             names = await read_or_watch(self.zk, self.zk.children, self.chroot + TOPICS, None) or []
             self._outdated_topics.update(self.topics.keys() ^ names)
         for topic in self.topics:
-            self.invalidate_states(key for key in self.partitions(topic) if key not in self.states)
+            self._invalidate_missing(self.partitions(topic))
+
+    def _invalidate_missing(self, keys: Iterable[TopicPartition]) -> None:
+        """Mark those of the partitions that have no state."""
+        lost = self.damaged_states if self.keeps_lost_states else ()
+        missing = (key for key in keys if key not in self.states and key not in lost)
+        self.invalidate_states(key for key in missing if self.replicas(key) is not None)
 
     def _log_damage(self, changed: Collection[TopicPartition]) -> None:
         """Log new damage, once for each topic. Without events, every new cache would log it again."""

@@ -95,6 +95,20 @@ async def test_a_partition_that_lost_its_state_is_not_new(zk, caplog, deleted, a
 
 
 @pytest.mark.slow
+async def test_the_controller_writes_no_first_state_while_an_operator_restores_one(zk, caplog):
+    async with broker(zk, 1), broker(zk, 2), controlled(zk) as topics:
+        await create_led(topics)
+        backup, _ = await zk.get(state_path(*ORDERS))
+        await zk.delete_recursive(f"{RECORD}/partitions/0")
+        await until(lambda: "state znode was deleted" in caplog.text)
+        await zk.create(f"{RECORD}/partitions/0")
+        await create_led(topics, "audit")  # the controller has then handled the earlier event
+        assert await zk.exists(state_path(*ORDERS)) is None
+        await zk.create(state_path(*ORDERS), backup)
+        await until_led(topics, 1)
+
+
+@pytest.mark.slow
 async def test_an_invalid_state_is_reported(zk):
     async with controlled(zk) as topics, broker(zk, 1), topics.watch() as views:
         await create_led(topics)

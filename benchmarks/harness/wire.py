@@ -192,10 +192,9 @@ class Connection:
         self._sent += len(frames)
         self.socket.sendall(b"".join(frames))
 
-    def replies(self, count: int) -> None:
-        """Wait for `count` replies. Raise `ServerError` if one is an error."""
-        for _ in range(count):
-            self._reply()
+    def replies(self, count: int) -> list[Reply]:
+        """Wait for `count` replies, and return them. Raise `ServerError` if one is an error."""
+        return [self._reply() for _ in range(count)]
 
     def call(self, request: Request, allowed: Collection[int] = ()) -> Reply:
         """Send a request and return its reply. Raise `ServerError` for an error not in `allowed`."""

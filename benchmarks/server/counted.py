@@ -9,6 +9,7 @@ reports the bytes written to files and sent to other members. A client that conn
   runs with a `DeterministicClock`.
 - The server lingers only after the counts have first been read. While it lingers on that clock, its trio
   tasks hardly run, so a client that polls it during startup would make the members' handshakes time out.
+- The server logs only errors, because a slow machine causes warnings, which would count as file bytes.
 - Each thread has its own counters, because threads that share a counter lose updates. The thread that reports
   the totals is not counted.
 """
@@ -21,6 +22,7 @@ import re
 import socket
 import sys
 import threading
+import time
 from collections import Counter
 from pathlib import Path
 from struct import unpack_from
@@ -33,6 +35,7 @@ from coord.server.disk import writer
 from coord.server.disk.code_version import code_hash
 from coord.server.environment import Environment
 from coord.server.server import Server
+from coord.server.wall_clock import StableWallClock
 
 RECEIVES: Final = {f"socket.{name}" for name in ("recv", "recv_into", "recvmsg", "recvfrom", "recvmsg_into")}
 SENDS: Final = {f"socket.{name}" for name in ("send", "sendall", "sendmsg", "sendto")}
@@ -76,6 +79,7 @@ class ThreadCounts:
         self.c: Counter[str] = Counter()
         self.sockets: Counter[str] = Counter()
         self.members: set[socket.socket] = set()
+        self.last_c_call = ""
         self._client_port = client_port
         self._peers: dict[socket.socket, str] = {}
 
@@ -86,6 +90,7 @@ class ThreadCounts:
         elif event == "c_call":
             name = argument.__qualname__
             self.c[name] += 1
+            self.last_c_call = name
             if name in RECEIVES:
                 self.sockets[f"receives from {self._peer(argument.__self__)}"] += 1
             elif name in SENDS:
@@ -153,6 +158,23 @@ def _set_may_linger(value: object) -> None:
     Server.may_linger = value  # type: ignore[assignment, method-assign]  # this patches the class
 
 
+def _stop_wall_clock() -> None:
+    """Keep the log's timestamps within one second. The server hashes the changed znodes in each new second,
+    so a slow machine would count more of that work."""
+    start_ms = 1000 * int(time.time())
+
+    def read(self: StableWallClock, now_ms: int, wall_ms: int) -> int:
+        return start_ms
+
+    StableWallClock.read = read  # type: ignore[method-assign]  # this patches the class
+
+
+def _wait_for_end_of_iteration(threads: list[ThreadCounts]) -> None:
+    """An iteration that has sent its replies still holds its batch, whose objects would count as kept."""
+    while not any(KINDS.get(thread.last_c_call) == "waits" for thread in threads):
+        time.sleep(0.001)
+
+
 def _serve_counts(listener: socket.socket, threads: list[ThreadCounts], pages: bool) -> None:
     while True:
         connection, _ = listener.accept()
@@ -160,6 +182,7 @@ def _serve_counts(listener: socket.socket, threads: list[ThreadCounts], pages: b
         if pages:  # the server is busy, and a collection in this thread could crash Python 3.11.2
             gc.disable()
         else:
+            _wait_for_end_of_iteration(threads)
             gc.collect()
         with connection:
             connection.sendall(json.dumps(report(threads)).encode())
@@ -173,6 +196,7 @@ def main(config: str, *, pages: bool = False) -> None:
     for module, interval in TIMERS:
         assert hasattr(module, interval), f"{module.__name__}.{interval} was renamed"
         setattr(module, interval, 3600.0)
+    _stop_wall_clock()
     _set_may_linger(False)
     threads: list[ThreadCounts] = []
     listener = socket.socket(socket.AF_UNIX)
@@ -187,7 +211,7 @@ def main(config: str, *, pages: bool = False) -> None:
 
     threading.setprofile(on_first_event)
     sys.setprofile(on_first_event)
-    sys.exit(serve.main([config, "--log-level", "WARNING"], DeterministicClock(pages=pages)))
+    sys.exit(serve.main([config, "--log-level", "ERROR"], DeterministicClock(pages=pages)))
 
 
 if __name__ == "__main__":

@@ -4,8 +4,7 @@ Unlike times, these counts do not depend on the machine, so a test can compare t
 in ``benchmarks/work.txt``. `benchmarks.server.counted` runs the production server with real sockets and a
 real disk. The counts of all members are added up.
 
-- The servers are suspended until a whole batch of requests is in their socket buffers, so batching does not
-  depend on the speed of the machine. The "lone" loads send one request at a time instead.
+- `benchmarks.server.loads` has the loads. Their batches do not depend on the speed of the machine.
 - The tick is so long that timers and heartbeats add almost nothing.
 - A warm-up round is not counted.
 
@@ -28,23 +27,31 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
 from benchmarks.harness.servers import COORD_COMMAND, Ensemble, Flavour, Member
-from benchmarks.harness.wire import HOST, Connection, Request, create, get_data, set_data, sync
+from benchmarks.harness.wire import HOST, Connection, create, sync
+from benchmarks.server.loads import (
+    ACL_WRITES,
+    ACL_WRITES_WITHOUT_HISTORY,
+    BASIC_LOADS,
+    CACHE_EVENTS,
+    DATA,
+    PATH,
+    RECONNECTS,
+    SESSIONS,
+    WATCH_EVENTS,
+    Load,
+)
 
 EXPECTED: Final = Path(__file__).parents[1] / "work.txt"
 COMMAND: Final = (sys.executable, "-m", "benchmarks.server.counted")
 CONFIG: Final = {"tickTime": "20000"}
-SESSIONS, OUTSTANDING, ROUNDS = 50, 20, 5
-LONE: Final = 100
-PATH: Final = "/bench"
-READ: Final = get_data(PATH)
-WRITE: Final = set_data(PATH, bytes(100))
+ROUNDS: Final = 5
 
 GROWTH: Final = 1.2
 """A count is a regression if it exceeds the expected count by this factor and also by its `SLACK`."""
@@ -64,41 +71,30 @@ Work = Mapping[str, float]
 
 
 @dataclass(frozen=True)
-class Load:
-    """One kind of load. `run_round` sends one round of it, and waits for the replies."""
+class Setup:
+    """A server or an ensemble, and the loads that run on it in turn."""
 
-    name: str
-    requests: int
-    """The number of requests in a round."""
-    run_round: Callable[[Ensemble, Sequence[Connection]], None]
-
-
-def _batched(request: Request) -> Callable[[Ensemble, Sequence[Connection]], None]:
-    def run_round(ensemble: Ensemble, sessions: Sequence[Connection]) -> None:
-        with ensemble.paused():
-            for session in sessions:
-                session.send([request] * OUTSTANDING)
-        for session in sessions:
-            session.replies(OUTSTANDING)
-
-    return run_round
+    title: str
+    """The section of work.txt that has the counts."""
+    members: int
+    loads: Sequence[Load]
+    config: Mapping[str, str] = field(default_factory=dict)
 
 
-def _one_at_a_time(request: Request) -> Callable[[Ensemble, Sequence[Connection]], None]:
-    def run_round(ensemble: Ensemble, sessions: Sequence[Connection]) -> None:
-        for number in range(LONE):
-            sessions[number % len(ensemble.members)].call(request)
-
-    return run_round
-
-
-LOADS: Final = (
-    Load(f"reads {SESSIONS}x{OUTSTANDING}", SESSIONS * OUTSTANDING, _batched(READ)),
-    Load(f"writes {SESSIONS}x{OUTSTANDING}", SESSIONS * OUTSTANDING, _batched(WRITE)),
-    Load("lone reads", LONE, _one_at_a_time(READ)),
-    Load("lone writes", LONE, _one_at_a_time(WRITE)),
+ONE_SERVER: Final = "one server"
+THREE_MEMBERS: Final = "three members"
+CACHES_AND_ACLS: Final = "caches and ACLs"
+TITLES: Final = (ONE_SERVER, THREE_MEMBERS, CACHES_AND_ACLS)
+SETUPS: Final = (
+    Setup(ONE_SERVER, 1, BASIC_LOADS),
+    Setup(THREE_MEMBERS, 3, BASIC_LOADS),
+    # Each of these loads has its own server, because its watches and ACLs would affect the next load.
+    Setup(CACHES_AND_ACLS, 1, [RECONNECTS]),
+    Setup(CACHES_AND_ACLS, 1, [ACL_WRITES]),
+    Setup(CACHES_AND_ACLS, 1, [ACL_WRITES_WITHOUT_HISTORY], {"watchHistorySizeInKb": "0"}),
+    Setup(CACHES_AND_ACLS, 1, [CACHE_EVENTS]),
+    Setup(CACHES_AND_ACLS, 1, [WATCH_EVENTS]),
 )
-SIZES: Final = {1: "one server", 3: "three members"}
 
 
 # -- measuring ----------------------------------------------------------------------------------------
@@ -112,11 +108,19 @@ class Measured:
     names: Mapping[str, float]
 
 
-def measure(members: int, only: str = "") -> dict[str, Measured]:
-    """Measure the loads; returns the results by name. Takes some seconds."""
+def measure(setups: Sequence[Setup]) -> dict[str, dict[str, Measured]]:
+    """Measure the loads, and return the results by title and load. Each setup takes some seconds."""
+    results: dict[str, dict[str, Measured]] = {}
+    for setup in setups:
+        results.setdefault(setup.title, {}).update(_measure_setup(setup))
+    return results
+
+
+def _measure_setup(setup: Setup) -> dict[str, Measured]:
     results = {}
+    config = {**CONFIG, **setup.config}
     with (
-        Ensemble.temporary(Flavour.COORD, members, config=CONFIG, command=COMMAND) as ensemble,
+        Ensemble.temporary(Flavour.COORD, setup.members, config=config, command=COMMAND) as ensemble,
         ExitStack() as stack,
     ):
         sessions = _sessions(ensemble, stack)
@@ -126,13 +130,12 @@ def measure(members: int, only: str = "") -> dict[str, Measured]:
                 raise TimeoutError("the servers did not finish starting within 120 s; is coord installed?")
             time.sleep(0.01)
         _counts(ensemble)  # from now on the servers linger
-        for load in LOADS:
-            if only not in load.name:
-                continue
-            load.run_round(ensemble, sessions)
+        for load in setup.loads:
+            run_round = load.prepare(ensemble, sessions)
+            run_round()
             before = _counts_when_idle(ensemble)
             for _ in range(ROUNDS):
-                load.run_round(ensemble, sessions)
+                run_round()
             after = _counts_when_idle(ensemble)
             work, names = (
                 {name: 1000 * (new[name] - old[name]) / (load.requests * ROUNDS) for name in new}
@@ -149,7 +152,7 @@ def _sessions(ensemble: Ensemble, stack: ExitStack) -> list[Connection]:
         stack.enter_context(Connection((HOST, members[number % len(members)].port)))
         for number in range(SESSIONS)
     ]
-    sessions[0].call(create(PATH, bytes(100)))
+    sessions[0].call(create(PATH, DATA))
     for session in sessions:
         session.call(sync(PATH))
     return sessions
@@ -190,19 +193,19 @@ def grown(name: str, now: float, expected: float) -> bool:
 
 
 def regressions(
-    size: str, measured: Mapping[str, Measured], table: Mapping[str, Mapping[str, Work]]
+    title: str, measured: Mapping[str, Measured], table: Mapping[str, Mapping[str, Work]]
 ) -> list[str]:
     """Lines that describe the counts that are too large; [] if there are none."""
     lines = []
     for load, result in measured.items():
-        expected = table.get(size, {}).get(load, {})
+        expected = table.get(title, {}).get(load, {})
         grown_counts = [
             f"  {name}: {now:,.0f} for 1,000 requests; expected {expected.get(name, 0):,.0f}"
             for name, now in result.work.items()
             if grown(name, now, expected.get(name, 0))
         ]
         if grown_counts:
-            lines += [f"{size}, {load}:", *grown_counts, f"  called most: {_most_called(result.names, 8)}"]
+            lines += [f"{title}, {load}:", *grown_counts, f"  called most: {_most_called(result.names, 8)}"]
     if lines:
         lines.append(
             "To find the cause, compare python -m benchmarks.server.work --names before and after. "
@@ -216,21 +219,21 @@ def _most_called(names: Mapping[str, float], count: int) -> str:
 
 
 def read_table(text: str) -> dict[str, dict[str, Work]]:
-    """Parse the table by size and load. Columns are separated by at least two spaces, and each size has its
-    own headings."""
+    """Parse the table by title and load. Columns are separated by at least two spaces, and each section has
+    its own headings."""
     table: dict[str, dict[str, dict[str, float]]] = {}
     loads: list[dict[str, float]] = []
     for line in text.splitlines():
         if not line or line.startswith("#"):
             continue
         first, *cells = re.split(r" {2,}", line.strip())
-        if first in SIZES.values():
+        if first in TITLES:
             table[first] = {load: {} for load in cells}
             loads = list(table[first].values())
         else:
             for load, cell in zip(loads, cells, strict=True):
                 load[first] = float(cell.replace(",", ""))
-    return {size: dict(columns) for size, columns in table.items()}
+    return {title: dict(columns) for title, columns in table.items()}
 
 
 def write_table(table: Mapping[str, Mapping[str, Work]]) -> str:
@@ -253,16 +256,18 @@ def write_table(table: Mapping[str, Mapping[str, Work]]) -> str:
 def main(argv: Sequence[str]) -> int:
     """Measure, print, and return the exit status, which is 1 if a count is too large."""
     options = _parser().parse_args(argv)
-    sizes = {size: name for size, name in SIZES.items() if options.members in (None, size)}
+    setups = _select(options.members, options.only)
     if options.strace:
-        for size in sizes:
-            _strace(size, options.only)
+        for setup in setups:
+            _strace(setup)
         return 0
-    measured = {name: measure(size, options.only) for size, name in sizes.items()}
+    measured = measure(setups)
     table = read_table(EXPECTED.read_text(encoding="utf-8")) if EXPECTED.exists() else {}
-    works = {size: {load: result.work for load, result in loads.items()} for size, loads in measured.items()}
+    works = {
+        title: {load: result.work for load, result in loads.items()} for title, loads in measured.items()
+    }
     if options.update:
-        merged = {size: {**table.get(size, {}), **works.get(size, {})} for size in SIZES.values()}
+        merged = {title: {**table.get(title, {}), **works.get(title, {})} for title in TITLES}
         EXPECTED.write_text(write_table(merged), encoding="utf-8")
         return 0
     print(write_table(works))
@@ -275,12 +280,22 @@ def main(argv: Sequence[str]) -> int:
     return 1 if lines else 0
 
 
+def _select(members: int | None, word: str) -> list[Setup]:
+    """Return the setups of this size, with only the loads whose name contains `word`."""
+    setups = []
+    for setup in SETUPS:
+        loads = [load for load in setup.loads if word in load.name]
+        if loads and members in (None, setup.members):
+            setups.append(replace(setup, loads=loads))
+    return setups
+
+
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.server.work",
         description="Count the server's work per 1,000 requests.",
     )
-    parser.add_argument("--members", type=int, choices=sorted(SIZES), help="default: one, then three")
+    parser.add_argument("--members", type=int, choices=(1, 3), help="default: both sizes")
     parser.add_argument("--only", metavar="WORD", default="", help="only loads whose name contains WORD")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--names", action="store_true", help="also list the most frequently called functions")
@@ -289,27 +304,27 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _strace(size: int, only: str) -> None:
+def _strace(setup: Setup) -> None:
     """Print the system calls of the leader during ROUNDS rounds."""
+    config = {**CONFIG, **setup.config}
     with (
-        Ensemble.temporary(Flavour.COORD, size, config=CONFIG, command=COORD_COMMAND) as ensemble,
+        Ensemble.temporary(Flavour.COORD, setup.members, config=config, command=COORD_COMMAND) as ensemble,
         ExitStack() as stack,
     ):
         sessions = _sessions(ensemble, stack)
         leader = ensemble.leader()
-        for load in LOADS:
-            if only not in load.name:
-                continue
-            load.run_round(ensemble, sessions)
+        for load in setup.loads:
+            run_round = load.prepare(ensemble, sessions)
+            run_round()
             tracer = subprocess.Popen(
                 ["strace", "-c", "-f", "-p", str(leader.pid)], stderr=subprocess.PIPE, text=True
             )
             assert tracer.stderr is not None
             tracer.stderr.readline()  # strace has attached
             for _ in range(ROUNDS):
-                load.run_round(ensemble, sessions)
+                run_round()
             tracer.send_signal(signal.SIGINT)
-            print(f"{SIZES[size]}, {load.name}, {ROUNDS * load.requests:,} requests, the leader:")
+            print(f"{setup.title}, {load.name}, {ROUNDS * load.requests:,} requests, the leader:")
             print(tracer.communicate()[1])
 
 

@@ -16,9 +16,12 @@ from benchmarks.harness.servers import Ensemble, Flavour
 from benchmarks.harness.wire import serves
 from benchmarks.server import work
 from benchmarks.server.work import (
+    CACHES_AND_ACLS,
     EXPECTED,
-    LOADS,
-    SIZES,
+    ONE_SERVER,
+    SETUPS,
+    THREE_MEMBERS,
+    TITLES,
     Measured,
     grown,
     measure,
@@ -30,14 +33,24 @@ from tests.support.extent import nightly_only
 from tests.support.waiting import wait_until
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("members", [size if size == 1 else nightly_only(size) for size in SIZES])
-def test_the_server_does_no_more_than_expected(members: int) -> None:
-    measured = measure(members)
-    assert list(measured) == [load.name for load in LOADS]
+def loads_of(title: str) -> list[str]:
+    return [load.name for setup in SETUPS if setup.title == title for load in setup.loads]
+
+
+def measure_and_compare(title: str) -> dict[str, Measured]:
+    """Measure one section of the table, and fail if a count has grown."""
+    measured = measure([setup for setup in SETUPS if setup.title == title])[title]
+    assert list(measured) == loads_of(title)
     table = read_table(EXPECTED.read_text(encoding="utf-8"))
-    if lines := regressions(SIZES[members], measured, table):
+    if lines := regressions(title, measured, table):
         pytest.fail("\n".join(lines), pytrace=False)
+    return measured
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("members", [1, nightly_only(3)])
+def test_the_server_does_no_more_than_expected(members: int) -> None:
+    measured = measure_and_compare(ONE_SERVER if members == 1 else THREE_MEMBERS)
 
     # Check the counting itself: each of these is received and answered alone, after it is durable.
     alone = measured["lone writes"].work
@@ -45,6 +58,13 @@ def test_the_server_does_no_more_than_expected(members: int) -> None:
     assert alone["file bytes"] >= members * 1000 * 100
     assert (alone["bytes to members"] >= 2 * 1000 * 100) == (members > 1)
     assert measured["lone reads"].work["syncs"] == 0
+
+
+@pytest.mark.slow
+def test_caches_and_acls_cost_no_more_than_expected() -> None:
+    measured = measure_and_compare(CACHES_AND_ACLS)
+    for count in "Python calls", "C calls":
+        assert measured["cache events"].work[count] <= 1.1 * measured["watch events"].work[count]
 
 
 @pytest.mark.slow
@@ -66,8 +86,8 @@ def test_members_that_are_polled_during_startup_find_each_other(tmp_path: Path) 
 def test_the_table_is_complete() -> None:
     text = EXPECTED.read_text(encoding="utf-8")
     table = read_table(text)
-    assert list(table) == list(SIZES.values())
-    assert all(list(loads) == [load.name for load in LOADS] for loads in table.values())
+    assert list(table) == list(TITLES)
+    assert all(list(loads) == loads_of(title) for title, loads in table.items())
     assert write_table(table) == text
 
 

@@ -134,7 +134,6 @@ class Controller:
             await self._control(cache, term, inputs)
 
     async def _control(self, cache: TopicCache, term: Term, inputs: _OutdatedInputs) -> NoReturn:
-        cache.keeps_lost_states = True
         with self._zk.watch() as watch, closing(PartitionCounts(cache)) as counts:
             await _ControlLoop(cache, term, watch, inputs, self._options, counts).run()
 

@@ -5,14 +5,14 @@
 - An event marks a znode as *outdated*, and `refresh` reads only those. After a reconnect, a coord server
   reports what has changed. Otherwise all are outdated.
 - The cache has no task of its own, and serves one consumer. `refresh` and `wait` can be cancelled safely,
-  because a znode stays outdated until its new value is stored, and `wait` returns at once until a refresh
-  has finished.
+  because a znode stays outdated until its new value is stored, and `wait` returns at once after a cancelled
+  refresh.
 - Events are taken only between reads, so a read never clears a mark that is newer than its result.
 - A state is stored only while its topic's record lists the partition.
 - A damaged topic is in `damaged_topics` instead of `topics`. `damaged_states` has the reason for each state
   that is invalid, unreadable or lost.
 - The server withholds the events of unreadable znodes. After its notice of an ACL, the cache looks for the
-  topics and states that it lacks. It does not read the others again.
+  topics that it has missed. It reads nothing else again.
 
 Synopsis::
 
@@ -40,6 +40,7 @@ from coord import (
     EventType,
     NoAuth,
     Node,
+    NoNode,
     Resynced,
     SessionState,
     Stat,
@@ -134,13 +135,17 @@ class TopicCache:
         self.observe = observe
         self.belongs_to_session = False
         """Whether to trust no zxid in a new session, unless the server confirms that it has our history."""
-        self.keeps_lost_states = False
-        """Whether a state stays lost when its partition's own znode is recreated. A controller would
-        otherwise write a first state while an operator restores the real one."""
+        self.rechecks_lost_states = False
+        """Whether a partition stops being damaged when its own znode is recreated. A controller must not set
+        this, because it would write a first state while an operator restores the real one."""
         self._generation = zk.session.generation
         self._has_gap = False  # whether a `Resynced` has not been handled yet
         self._has_acl_notice = False  # whether the server sends no further notice until we renew it
-        self._may_lack_znodes = False  # whether an ACL may have withheld the creation of a topic or a state
+        self._may_lack_topics = False  # whether a notice still needs a search for withheld topics
+        self._withheld_topics: set[str] = (
+            set()
+        )  # those that were created without an event, and are unreadable
+        self._listed_pzxid = 0  # that of the topics' parent when `_withheld_topics` was listed
         self._identity = identity
         self._is_identity_outdated = True
         self._prefix = f"{chroot}{TOPICS}/"
@@ -152,7 +157,7 @@ class TopicCache:
         self._missing_states: dict[TopicPartition, None] = {}  # not yet known to be new or lost
         self._reread_damaged_at = math.inf
         self._must_repeat = False  # whether the results of the current reads may not belong together
-        self._is_refresh_unfinished = False
+        self._was_refresh_cancelled = False
         self._reread_timer = RereadTimer()
         self._is_timed_reread = False
         self._quiet_since = 0.0  # the time of the last event or complete read
@@ -185,7 +190,14 @@ class TopicCache:
         a replica only if the znodes really say so.
         """
         await trio.lowlevel.checkpoint()
-        self._is_refresh_unfinished = True
+        self._was_refresh_cancelled = False
+        try:
+            return await self._refresh(sync=sync, consistent=consistent)
+        except trio.Cancelled:
+            self._was_refresh_cancelled = True
+            raise
+
+    async def _refresh(self, *, sync: bool, consistent: bool) -> Set[TopicPartition]:
         mismatches: set[tuple[TopicPartition, int, int]] = set()
         reconciliations = RECONCILIATIONS_MAX if consistent else 0
         while True:
@@ -205,7 +217,6 @@ class TopicCache:
                 await self._verify_identity()
                 self._take_events()
                 if not self._must_repeat:
-                    self._is_refresh_unfinished = False
                     self.session_id = session_id
                     self.changed_topics, self._changed_topics = self._changed_topics, set()
                     changed, self._changed = self._changed, {}
@@ -216,7 +227,7 @@ class TopicCache:
         """Wait until `refresh` may have something to report, or `observe` has been called."""
         assert self.events is not None
         is_outdated = self._has_gap or self._is_all_outdated or self._outdated_topics or self._outdated_states
-        if is_outdated or self._is_refresh_unfinished or self._changed or self._changed_topics:
+        if is_outdated or self._was_refresh_cancelled or self._changed or self._changed_topics:
             await trio.lowlevel.checkpoint()
             return
         is_connected = self.zk.session.state.value in (
@@ -273,11 +284,12 @@ class TopicCache:
             case [topic]:
                 self._outdated_topics.add(topic)
                 self._must_repeat |= event.type == EventType.DELETED and topic in self.topics
-            case [topic, "partitions", number] if number.isdecimal():
+            case [topic, "partitions", number] if number.isdecimal() and self.rechecks_lost_states:
                 # This znode decides whether a partition without a state is new or has lost it.
                 key = TopicPartition(topic, int(number))
-                if key in self.damaged_states or event.type == EventType.DELETED:
-                    self._invalidate_missing([key])
+                is_deleted = event.type == EventType.DELETED
+                if key not in self.states and is_deleted != (key in self.damaged_states):
+                    self._outdated_states[key] = None
             case [topic, "partitions", number, "state"] if number.isdecimal():
                 key = TopicPartition(topic, int(number))
                 stored = self.states.get(key)
@@ -451,32 +463,46 @@ class TopicCache:
         self._reread_damaged_at = min(self._reread_damaged_at, trio.current_time() + UNREADABLE_SECONDS)
 
     async def _invalidate_unreadable(self) -> None:
-        if trio.current_time() >= self._reread_damaged_at:
-            if self._has_acl_notice:
-                assert self.events is not None
-                await renew_acl_notice(self.events)  # before the reads, so that a later repair has a notice
-                self._has_acl_notice = False
-                self._may_lack_znodes = True
-            self._reread_damaged_at = math.inf
-            self._outdated_topics.update(self.damaged_topics)
-            self.invalidate_states(key for key in self.damaged_states if self.states.get(key) is _UNREADABLE)
-        if self._may_lack_znodes:
-            await self._invalidate_unknown()
-            self._may_lack_znodes = False
+        if trio.current_time() < self._reread_damaged_at:
+            return
+        self._reread_damaged_at = math.inf
+        self._outdated_topics.update(self.damaged_topics)
+        self.invalidate_states(key for key in self.damaged_states if self.states.get(key) is _UNREADABLE)
+        try:
+            await self._handle_acl_notice()
+        except BaseException:
+            self._schedule_unreadable()  # not at once, so that a consumer with short timeouts gets its events
+            raise
 
-    async def _invalidate_unknown(self) -> None:
-        """Mark the topics that were created or deleted without an event, and the states that we lack."""
-        with suppress(NoAuth):  # the repair of this ACL will cause another notice
-            names = await read_or_watch(self.zk, self.zk.children, self.chroot + TOPICS, None) or []
-            self._outdated_topics.update(self.topics.keys() ^ names)
-        for topic in self.topics:
-            self._invalidate_missing(self.partitions(topic))
+    async def _handle_acl_notice(self) -> None:
+        if self._has_acl_notice:
+            assert self.events is not None
+            await renew_acl_notice(self.events)  # before the reads, so that a later repair has a notice
+            self._has_acl_notice = False
+            self._may_lack_topics = True
+        if self._may_lack_topics:
+            with suppress(NoAuth, NoNode):  # the repair of this ACL will cause another notice
+                await self._list_withheld_topics()
+            await self._invalidate_repaired_topics()
+            self._may_lack_topics = False
 
-    def _invalidate_missing(self, keys: Iterable[TopicPartition]) -> None:
-        """Mark those of the partitions that have no state."""
-        lost = self.damaged_states if self.keeps_lost_states else ()
-        missing = (key for key in keys if key not in self.states and key not in lost)
-        self.invalidate_states(key for key in missing if self.replicas(key) is not None)
+    async def _list_withheld_topics(self) -> None:
+        """Find the topics that were created or deleted without an event."""
+        stat = await self.zk.exists(self.chroot + TOPICS)
+        if stat is not None and stat.pzxid != self._listed_pzxid:
+            names = set(await self.zk.children(self.chroot + TOPICS))
+            self._outdated_topics.update(self.topics.keys() - names)
+            self._withheld_topics = names.difference(self.topics, self.damaged_topics)
+            self._listed_pzxid = stat.pzxid
+
+    async def _invalidate_repaired_topics(self) -> None:
+        """A withheld topic that is still unreadable does not count as damaged, so that it is not polled."""
+        for topics in split(sorted(self._withheld_topics), READ_BATCH):
+            nodes = await read_znodes(self.zk, [self.chroot + topic_path(topic) for topic in topics])
+            for topic, node in zip(topics, nodes, strict=True):
+                if not isinstance(node, NoAuth):
+                    self._withheld_topics.remove(topic)
+                    self._outdated_topics.add(topic)
 
     def _log_damage(self, changed: Collection[TopicPartition]) -> None:
         """Log new damage, once for each topic. Without events, every new cache would log it again."""

@@ -44,6 +44,7 @@ async def read_view(zk: Client, chroot: str, only: Iterable[str] | None = None) 
 async def watch_views(zk: Client, chroot: str) -> AsyncIterator[TopicViews]:
     errors = _ControllerErrors(zk, chroot)
     async with watch_topics(zk, chroot, errors.note_event, ClusterIdentity(zk, chroot)) as cache:
+        cache.rechecks_lost_states = True
         yield TopicViews(cache, errors)
 
 

@@ -1,6 +1,6 @@
 """The rounds of the part `caches` that check the topic cache, through `Topics.watch`.
 
-A writer creates, changes and deletes topics, partitions and states. Some znodes are unreadable from their
+A writer creates, changes and deletes topics, partitions and states. Some topics are unreadable from their
 creation until the end of the round. The watcher waits with timeouts that are about as long as a round trip,
 so they cancel its refreshes at any request. It also loses connections and sessions. After each round, its
 latest view must soon be current and equal a complete read.
@@ -86,10 +86,10 @@ class TopicRounds:
         state_data = encode_state(PartitionState(1, leader_epoch, 1, (1,)))
         action = self._random.choice(["write", "write", "delete partition", "delete topic"])
         if topic not in self._paths:
-            await self._create(writer, topic, encode_topic(TopicRecord({0: (1,)})))
-            await self._create_parent(writer, partitions_path(name))
+            await self._create_topic(writer, topic)
+            await self._create(writer, partitions_path(name))
         elif partition not in self._paths:
-            await self._create_parent(writer, partition)
+            await self._create(writer, partition)
         elif state not in self._paths:
             await self._create(writer, state, state_data)
         elif action == "write":
@@ -97,15 +97,17 @@ class TopicRounds:
         else:
             await self._delete(writer, topic if action == "delete topic" else partition)
 
-    async def _create(self, writer: Client, path: str, data: bytes) -> None:
-        is_readable = self._random.choice([True, True, False])
-        await writer.create(path, data, acl=OPEN_ACL if is_readable else UNREADABLE)
+    async def _create_topic(self, writer: Client, path: str) -> None:
+        is_readable = self._random.choice([True, False])
+        await writer.create(
+            path, encode_topic(TopicRecord({0: (1,)})), acl=OPEN_ACL if is_readable else UNREADABLE
+        )
         self._paths.add(path)
         if not is_readable:
             self._unreadable.add(path)
 
-    async def _create_parent(self, writer: Client, path: str) -> None:
-        await writer.create(path)
+    async def _create(self, writer: Client, path: str, data: bytes = b"") -> None:
+        await writer.create(path, data)
         self._paths.add(path)
 
     async def _delete(self, writer: Client, root: str) -> None:

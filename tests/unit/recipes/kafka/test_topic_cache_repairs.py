@@ -22,7 +22,7 @@ from coord.recipes.kafka.records import (
 from coord.recipes.kafka.topic_cache import UNREADABLE_SECONDS
 from coord.testing import EmbeddedServer, embedded_server
 from coord.wire.records import Op
-from recipes import PartitionState, TopicPartition, TopicRecord, Topics, TopicsView
+from recipes import PartitionState, TopicPartition, TopicRecord, Topics, TopicsView, WrongCluster
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit
 
@@ -86,21 +86,48 @@ async def test_a_topic_appears_after_each_repair_of_an_acl(chroot: str, seconds_
         for name in ("first", "second"):
             await scene.admin.create(topic_path(name), RECORD, acl=CREATOR_ACL)
             await scene.follow_for(seconds_until_repair)
-            assert (name in scene.view.damaged_topics) == (seconds_until_repair > 0)
             await scene.admin.set_acl(topic_path(name), OPEN_ACL)
             await scene.follow_until(lambda view, name=name: name in view.topics)
         await scene.assert_only_pings()
 
 
-async def test_a_state_appears_after_the_repair_of_its_acl() -> None:
+async def test_znodes_that_were_created_unreadable_are_not_polled() -> None:
     async with watched() as scene:
-        key = TopicPartition("new", 0)
-        await scene.admin.create(topic_path(key.topic), RECORD)
-        await scene.admin.ensure_path(partition_path(*key))
+        await scene.admin.create(topic_path("private"), RECORD, acl=CREATOR_ACL)
+        await scene.admin.create(topic_path("new"), RECORD)
+        await scene.admin.ensure_path(partition_path("new", 0))
         await scene.follow_for(1)
-        await scene.admin.create(state_path(*key), STATE, acl=CREATOR_ACL)
-        await scene.admin.set_acl(state_path(*key), OPEN_ACL)
-        await scene.follow_until(lambda view: key in view.states)
+        await scene.admin.create(state_path("new", 0), STATE, acl=CREATOR_ACL)
+        await scene.assert_only_pings()
+
+
+async def test_a_cancelled_search_for_topics_delays_no_event_and_is_repeated() -> None:
+    async with watched() as scene:
+        held = scene.proxy.hold(Op.GET_CHILDREN)
+        await scene.admin.create(topic_path("new"), RECORD, acl=CREATOR_ACL)
+        await scene.admin.set_acl(topic_path("new"), OPEN_ACL)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(scene.follow_for, 100)
+            with time_limit("the topics are listed", 60):
+                await held.wait()
+            nursery.cancel_scope.cancel()
+        scene.proxy.let_pass()
+        await scene.admin.set(state_path(*OLD), encode_state(PartitionState(1, 7, 1, (1,))))
+        await scene.follow_until(lambda view: view.states[OLD].leader_epoch == 7)
+        assert scene.proxy.requests.count(Op.GET_CHILDREN) == 2  # including that of the first load
+        await scene.follow_until(lambda view: "new" in view.topics)
+
+
+async def test_a_view_waits_after_it_has_reported_another_cluster() -> None:
+    async with watched() as scene:
+        await scene.admin.create("/cluster/id", b'{"version":"1","id":"first"}', make_parents=True)
+        await scene.admin.create(topic_path("new"), RECORD)
+        await scene.follow_until(lambda view: "new" in view.topics)
+        await scene.admin.set("/cluster/id", b'{"version":"1","id":"second"}')
+        scene.proxy.cut()
+        with pytest.raises(WrongCluster):
+            await scene.follow_for(SOON_SECONDS)
+        await scene.assert_only_pings()
 
 
 async def test_a_topic_disappears_although_its_deletion_is_withheld() -> None:
@@ -128,8 +155,9 @@ async def test_a_busy_unreadable_znode_causes_no_rereads_and_hides_no_repair() -
         for _ in range(seconds):
             await scene.admin.set("/brokers/private", b"")
             await scene.follow_for(1)
-        assert set(scene.proxy.requests) <= {Op.PING, Op.ADD_WATCH, Op.GET_CHILDREN}
-        assert scene.proxy.requests.count(Op.GET_CHILDREN) <= seconds / UNREADABLE_SECONDS
+        assert set(scene.proxy.requests) <= {Op.PING, Op.ADD_WATCH, Op.EXISTS, Op.GET_CHILDREN}
+        assert scene.proxy.requests.count(Op.ADD_WATCH) <= seconds / UNREADABLE_SECONDS
+        assert scene.proxy.requests.count(Op.GET_CHILDREN) == 1
         await scene.admin.create(topic_path("new"), RECORD, acl=CREATOR_ACL)
         await scene.admin.set_acl(topic_path("new"), OPEN_ACL)
         await scene.follow_until(lambda view: "new" in view.topics)

@@ -1,7 +1,7 @@
 """Scans the `RecentChanges` for those that a cache has missed.
 
 A scan ends as soon as it has cost as much as a reread of the cache's subtree would. A reconnect thus costs
-the server at most about twice as much as the cheaper way. Costs are in the scheduler's units of about ten
+the server at most about twice the cheaper way. Costs are in the scheduler's units of about ten
 microseconds. docs/design/resuming_caches.md has the rules.
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable
 from typing import Final
 
-from coord.limits import MISSED_CHANGES_MAX, MISSED_PATHS_BYTES_MAX, REPLY_BYTES_PER_COST, STEP_COST
+from coord.limits import MISSED_CHANGES_MAX, MISSED_PATHS_BYTES_MAX, STEP_COST
 from coord.state.acl import AccessList
 from coord.state.reads import Caller
 from coord.state.recent_changes import PackedBatch
@@ -29,15 +29,17 @@ SHORT_SCAN_COST: Final = 100
 _CHILDREN_CHANGED: Final = int(EventType.CHILDREN_CHANGED)
 _DELETED: Final = int(EventType.DELETED)
 
-_REREAD_COST: Final = 50  # the round trips of the smallest reread
+_REREAD_COST: Final = 20  # the round trips of the smallest reread
 _ZNODE_COST: Final = 1  # reading one znode, in a reread or after a scan
+_DATA_BYTE_COST: Final = 0.001  # sending a byte of a znode's data
 _SEARCH_COST: Final = 0.03  # searching the paths of one batch for the root
 _SEARCHED_CHARACTER_COST: Final = 0.0001
 _UNPACK_COST: Final = 0.1  # unpacking one batch
+_UNPACKED_CHANGE_COST: Final = 0.005
 _CHANGE_COST: Final = 0.06  # filtering one change
 _PERMISSION_COST: Final = 0.2  # checking an ACL that is in use
 _DECODED_BYTE_COST: Final = 0.03  # decoding and checking any other ACL
-_CHANGES_PER_PIECE: Final = 100
+_PIECE_COST: Final = 5  # of the changes that are filtered between two comparisons
 _SCAN_STEP_COST: Final = STEP_COST // 5
 
 
@@ -50,17 +52,18 @@ class RereadCost:
 
     def __init__(self, tree: Tree, root: str) -> None:
         self._nodes = tree.nodes
-        self._counted = _REREAD_COST
+        self.counted: float = _REREAD_COST
+        """The cost of the part that has been visited."""
         self._unvisited: list[Iterable[str]] = [(root,)]  # znodes whose data and children do not count yet
 
     def is_below(self, cost: float) -> bool:
-        while self._counted < cost and self._unvisited:
+        while self.counted < cost and self._unvisited:
             for node in filter(None, map(self._nodes.get, self._unvisited.pop())):
-                self._counted += len(node.data or b"") // REPLY_BYTES_PER_COST
+                self.counted += _DATA_BYTE_COST * len(node.data or b"")
                 if node.children:
-                    self._counted += _ZNODE_COST * len(node.children)
+                    self.counted += _ZNODE_COST * len(node.children)
                     self._unvisited.append(node.children)
-        return self._counted < cost
+        return self.counted < cost
 
 
 def find_changes(
@@ -75,8 +78,10 @@ def find_changes(
         if cost - reported >= _SCAN_STEP_COST:
             yield min(int(cost - reported), STEP_COST)
             reported = cost
+        next_check = min(reread.counted, reported + _SCAN_STEP_COST)
         try:
-            cost += next(scan)
+            while cost <= next_check:
+                cost += next(scan)
         except StopIteration as end:
             missed: MissedChanges = end.value
             if not reread.is_below(_ZNODE_COST * len(missed.written)):
@@ -88,19 +93,23 @@ def find_changes(
 def _scan(
     tree: Tree, client: Caller, root: str, batches: list[PackedBatch]
 ) -> Generator[float, None, MissedChanges]:
-    """Yield the cost of each piece of work before doing it."""
+    """Yield the cost of each piece of work. The cost of unpacking or decoding comes before that work."""
     deleted: dict[str, None] = {}
     written: dict[str, None] = {}
     readable: set[bytes] = set()  # the ACLs that have passed the check
     size = 0
+    unreported = 0.0
     for batch in batches:
-        yield _SEARCH_COST + _SEARCHED_CHARACTER_COST * len(batch.paths)
+        cost = _SEARCH_COST + _SEARCHED_CHARACTER_COST * len(batch.paths)
         if root not in batch.paths:
+            yield cost
             continue
-        yield _UNPACK_COST + _CHANGE_COST * min(len(batch.types), _CHANGES_PER_PIECE)
-        for index, (type_, path, acl) in enumerate(batch.changes(), start=1):
-            if index % _CHANGES_PER_PIECE == 0:
-                yield _CHANGE_COST * min(len(batch.types) - index, _CHANGES_PER_PIECE)
+        yield cost + _UNPACK_COST + _UNPACKED_CHANGE_COST * len(batch.types)
+        for type_, path, acl in batch.changes():
+            unreported += _CHANGE_COST
+            if unreported >= _PIECE_COST:
+                yield unreported
+                unreported = 0.0
             if type_ == _CHILDREN_CHANGED or not is_within(path, root):
                 continue
             if type_ == ACL_CHANGED:

@@ -95,7 +95,7 @@ def test_the_work_for_a_small_cache_does_not_grow_with_the_gap():
 
 
 @pytest.mark.parametrize(
-    ("children", "data_bytes", "reason"), [(2, 0, CHEAPER), (200, 0, ""), (2, 900_000, "")]
+    ("children", "data_bytes", "reason"), [(2, 0, CHEAPER), (200, 0, ""), (2, 200_000, "")]
 )
 def test_a_cache_resumes_if_its_reread_would_cost_more_than_the_scan(children, data_bytes, reason):
     site = Site(children, bytes(data_bytes))

@@ -528,16 +528,13 @@ async def renew_acl_notice(events: Events) -> None:
         await events._send_add_watch(position.path, Position(FIRST_REQUEST, 0, 0).encode())
 
 
-async def missed_events(events: Events, *, prefers_reread: bool = False) -> list[WatchEvent] | None:
+async def missed_events(events: Events) -> list[WatchEvent] | None:
     """Return an event for each znode that may have changed before the last `Resynced`, in any order and
-    without zxids. Return None if that is unknown, or if the caller `prefers_reread`. It must then read
-    everything again."""
+    without zxids. Return None if that is unknown, so that the caller must read everything again."""
     position = events._position
     assert position is not None
     if not position.needs_request:  # an earlier call has covered this `Resynced`, too
         return []
-    if prefers_reread:
-        position.require_reread("that is cheaper than finding the changes")
     missed = await events._request_missed(position)
     if missed.reread_reason:
         logger.info("reading all znodes below %s again, because %s", events._path, missed.reread_reason)

@@ -381,8 +381,7 @@ class _CacheUpdater:
 
     async def _resume(self, events: WatchEvents) -> None:
         """Schedule the reads that make up for the missed events."""
-        # The server does not know the depth, so it would scan as long as the whole subtree justifies.
-        missed = await missed_events(events, prefers_reread=self._tree.is_small_part_of_subtree())
+        missed = await missed_events(events)
         self._has_gap = False
         if missed is None:
             self._schedule_read(self._tree.root, walk=True)

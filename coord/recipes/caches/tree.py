@@ -19,9 +19,6 @@ from coord import Node, Stat
 from coord.client.versions import identity_of, version_of
 from coord.wire.paths import join, parent_of
 
-SMALL_COPY_ZNODES: Final = 50
-SMALL_COPY_BYTES: Final = 50_000
-
 
 @dataclass(frozen=True, slots=True)
 class Added:
@@ -71,14 +68,6 @@ class TreeCopy:
     def covers_children(self, path: str) -> bool:
         level = self._level(path)
         return level is not None and (self.depth is None or level < self.depth)
-
-    def is_small_part_of_subtree(self) -> bool:
-        """Whether this copy is cheap to read again, and its depth is known to omit znodes."""
-        if len(self.nodes) > SMALL_COPY_ZNODES:
-            return False
-        deepest = [node for path, node in self.nodes.items() if not self.covers_children(path)]
-        size = sum(node.stat.data_length for node in self.nodes.values())
-        return size <= SMALL_COPY_BYTES and any(node.stat.num_children for node in deepest)
 
     def _level(self, path: str) -> int | None:
         """The number of levels below the root; None for a path outside the subtree."""

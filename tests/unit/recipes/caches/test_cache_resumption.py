@@ -190,21 +190,6 @@ async def test_too_many_changes_cause_a_reread(caplog) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("path", "depth", "rereads"), [("/tree", 0, 1), ("/tree/b", 1, 0), ("/tree", 1, 0)])
-async def test_a_small_cache_rereads_if_its_depth_omits_znodes(path, depth, rereads) -> None:
-    async with (
-        embedded_server() as server,
-        cached(server) as scene,
-        Cache(scene.zk, path, depth=depth) as shallow,
-    ):
-        async with scene.gap():
-            await scene.admin.set(path, b"new")
-        await shallow.until(lambda tree: not tree.stale)
-        assert shallow[path].data == b"new"
-        assert scene.outcomes == (2 - rereads, rereads)
-
-
-@pytest.mark.slow
 async def test_a_cache_of_quota_statistics_rereads(caplog) -> None:
     async with embedded_server() as server, cached(server) as scene:
         await scene.admin.create(

@@ -142,9 +142,7 @@ class TopicCache:
         self._has_gap = False  # whether a `Resynced` has not been handled yet
         self._has_acl_notice = False  # whether the server sends no further notice until we renew it
         self._may_lack_topics = False  # whether a notice still needs a search for withheld topics
-        self._withheld_topics: set[str] = (
-            set()
-        )  # those that were created without an event, and are unreadable
+        self._withheld_topics: set[str] = set()  # created without an event, and still unreadable
         self._listed_pzxid = 0  # that of the topics' parent when `_withheld_topics` was listed
         self._identity = identity
         self._is_identity_outdated = True

@@ -67,7 +67,8 @@ class RoleLog:
             self._warn_at_ms = None
         else:
             self._warn_if_leaderless()
-        if self._was_recovering and self._peer.status().may_vote:
+        # An observer may be recovering for good, so the cheap check of the epochs comes before the status.
+        if self._was_recovering and not self._peer.epochs.recovering and self._peer.status().may_vote:
             self._was_recovering = False
             if self._peer.is_voter:
                 log.info("this member is now a voter")

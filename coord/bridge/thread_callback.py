@@ -32,7 +32,7 @@ from coord.bridge.proxy import Proxy
 from coord.bridge.thread_deadlines import Cancelled
 from coord.bridge.thread_gate import ThreadGate
 from coord.bridge.thread_pool import ThreadPool
-from coord.internal.callbacks import not_synchronous
+from coord.internal.callbacks import NotStarted, not_synchronous
 from coord.internal.proxy_markers import is_job_run
 from coord.internal.tasks import move_on_when
 from coord.internal.thread_context import copy_for_thread
@@ -88,7 +88,12 @@ class ThreadCallback(AwaitedCallback):
     # -- in the trio thread ---------------------------------------------------------------------------
 
     async def run(self) -> Any:
-        self._thread = self._pool.take(f"coord {self.name}")
+        try:
+            self._thread = self._pool.take(f"coord {self.name}")
+        except RuntimeError as error:  # the process has reached its limit of threads or memory
+            if self._has_item:
+                raise NotStarted(str(error)) from error
+            raise
         self._thread_gate.thread = self._thread
         self._thread.submit(partial(self._context.run, self._run_in_thread))
         cancelled = await self.wait_until_ended()

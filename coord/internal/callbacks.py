@@ -31,6 +31,10 @@ class NotAwaitable(TypeError):
     """A function returned a result that cannot be awaited. `AsyncFunction` replaces this error."""
 
 
+class NotStarted(RuntimeError):
+    """The function of `Queue.run` could not be started, so its item has not been tried."""
+
+
 def check_async(fn: object, api: str) -> None:
     """Raise TypeError if calling `fn` cannot return an awaitable."""
     if not callable(fn):

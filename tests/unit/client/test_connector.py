@@ -627,7 +627,8 @@ async def test_a_reader_that_takes_all_events_misses_none() -> None:
     storm = 10 * EVENTS_MAX
     async with open_scripted() as server:
         server.over_sockets = True
-        client = client_of(server, connect_timeout=60)  # This test runs in real time.
+        server.timeout_ms = 600_000  # In real time, a pause of the machine must not end the connection.
+        client = client_of(server, timeout=600, connect_timeout=60)
         async with client as zk, zk.add_watch("/") as events, trio.open_nursery() as nursery:
             nursery.start_soon(server.notify, EventType.DATA_CHANGED, "/", storm)
             for _ in range(storm):

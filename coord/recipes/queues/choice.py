@@ -15,14 +15,15 @@ docs/design/recipes.md gives the reasons.
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right, insort
+from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, islice, takewhile
 from math import inf
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from coord.recipes.queues.backoff import NextItem, RetryScheduler, retry_delay
+from coord.recipes.queues.entry_index import Entry, EntryIndex
 from coord.recipes.queues.layout import rank_of, unclaimed_entries
 
 SPARE_ENTRIES: Final = 8
@@ -43,8 +44,6 @@ FIRST_BUDGET: Final = 3000
 BUDGET_PER_RETRY: Final = 16
 BUDGET_PER_SECOND: Final = 2000
 """What each second of a failed retry adds. Searching then takes a few percent of the consumer's time."""
-
-_BULK_KEYS: Final = 64  # more changes than these are applied to a sorted list in one pass
 
 
 class EntryState(NamedTuple):
@@ -104,46 +103,27 @@ class Wait(NamedTuple):
 Step = ListMore | Read | Confirm | Take | Wait
 
 
-@dataclass(slots=True)
-class _Entry:
-    name: str
-    rank: str
-    identity: object = None  # None until the entry is read
-    stored_tries: int = 0
-    uncounted_tries: int = 0  # this consumer's failures that it could not store
-    due: float = -inf
-    is_unmovable: bool = False  # whether the move to the dead letters was refused since its last try began
-    read_in: int = -1  # the chooser's `_round` at the last read
-
-    @property
-    def tries(self) -> int:
-        return self.stored_tries + self.uncounted_tries
-
-
 class ItemChooser:
     """What one consumer knows about a queue. `tries` and `longest_delay` are those of `Queue`, and each `now`
     is a time on one monotonic clock.
 
-    `luck` is a random number from 0 up to 1. It selects the first turn and multiplies the first budget, so
-    that consumers that live for only one item serve all items between them, but rarely search for long.
+    The caller draws `first_turn` and `first_budget` at random, so that consumers that live for only one item
+    serve all items between them, but rarely search for long.
     """
 
-    def __init__(self, tries: int | None, longest_delay: float, luck: float) -> None:
+    def __init__(
+        self, tries: int | None, longest_delay: float, first_turn: NextItem, first_budget: float
+    ) -> None:
         self._tries_max = tries or inf
         self._longest_delay = longest_delay
-        self._first_turn = NextItem.FRESH if luck < 0.5 else NextItem.OVERDUE
-        self._budget = FIRST_BUDGET / (1 - 2 * luck % 1)
+        self._first_turn = first_turn
+        self._budget = first_budget
         self._inherited: dict[tuple[str, object], int] = {}  # uncounted tries, by name and identity
         self._start_over()
 
     def _start_over(self) -> None:
-        self._entries: dict[str, _Entry] = {}
-        # Sorted lists. Each entry is in `_names`, and in one of the following three.
-        self._names: list[str] = []
-        self._fresh: list[str] = []
-        self._in_backoff: list[tuple[float, str]] = []
-        self._retries: list[tuple[str, float, str]] = []  # the failing items that are due, by rank and time
-        self._ready: list[str] = []  # those of `_fresh` and `_retries` together
+        self._index = EntryIndex(self._is_failing)
+        self._entries = self._index.entries
         self._changes = -inf  # the number of creates and deletes at the latest listing
         self._creates = -1
         self._horizon = ""  # every entry up to this one is known
@@ -158,26 +138,26 @@ class ItemChooser:
 
     def first_count(self, wanted: int) -> int:
         """Return how many children an attempt lists first, if it wants `wanted` candidates."""
-        failing = len(self._names) - len(self._fresh) if self._relists else 0
+        failing = self._index.failing if self._relists else 0
         return self._others + failing + wanted + SPARE_ENTRIES
 
     def next_step(self, attempt: Attempt, wanted: int, now: float) -> Step:
         """Return the next step of an attempt. Each step other than `Take` and `Wait` leads to another one."""
-        self._end_backoffs(now)
-        first = next(_unlocked(self._ready, attempt), None)
+        self._index.end_backoffs(now)
+        first = next(_unlocked(self._index.ready, attempt), None)
         if first is None and self._is_complete:
-            waiting = (Wait(name, due) for due, name in self._in_backoff if name not in attempt.locks)
+            waiting = (Wait(name, due) for due, name in self._index.in_backoff if name not in attempt.locks)
             return next(waiting, Wait(None, inf))
         if first is None:
-            return _list_more(attempt, len(self._names))
+            return _list_more(attempt, len(self._index.names))
         if not self._cannot_be_overtaken(first):
-            return _list_more(attempt, bisect_left(self._names, first))
+            return _list_more(attempt, bisect_left(self._index.names, first))
         rank = self._entries[first].rank
         if not self._is_failing(self._entries[first]) or self._scheduler(rank).current is NextItem.FIRST:
-            return self._step_for(_unlocked(self._ready, attempt), attempt, wanted)
+            return self._step_for(_unlocked(self._index.ready, attempt), attempt, wanted)
         return self._search(rank, attempt) or self._step_for(self._in_turn(rank, attempt), attempt, wanted)
 
-    def must_move(self, name: str) -> bool:
+    def must_set_aside(self, name: str) -> bool:
         """Whether the item has no tries left, and is to be moved to the dead letters now."""
         return name in self._entries and self._is_exhausted(self._entries[name])
 
@@ -201,7 +181,7 @@ class ItemChooser:
     @property
     def _relists(self) -> bool:
         """Whether so few items are failing that each attempt lists the entries that it may take."""
-        return len(self._names) - len(self._fresh) <= RELISTED_MAX
+        return self._index.failing <= RELISTED_MAX
 
     def _cannot_be_overtaken(self, name: str) -> bool:
         """Whether no unknown entry precedes `name`. A new entry follows all known ones of its rank."""
@@ -212,7 +192,7 @@ class ItemChooser:
         return not self._is_complete and bool(self._horizon) and rank_of(self._horizon) == rank
 
     def _fresh_of(self, rank: str, attempt: Attempt) -> Iterator[str]:
-        return takewhile(lambda name: self._entries[name].rank == rank, _unlocked(self._fresh, attempt))
+        return takewhile(lambda name: self._entries[name].rank == rank, _unlocked(self._index.fresh, attempt))
 
     def _search(self, rank: str, attempt: Attempt) -> Step | None:
         """Return the next step toward the first fresh item of `rank`, if there is one within the budget."""
@@ -221,7 +201,7 @@ class ItemChooser:
             batch = list(filter(self._needs_read, fresh))
             return Read(batch) if self._spend(READ_COST * len(batch)) else None
         if not fresh and self._ends_in(rank):
-            step = _list_more(attempt, len(self._names))
+            step = _list_more(attempt, len(self._index.names))
             return step if self._spend(min(step.children, self._children)) else None
         return None
 
@@ -237,16 +217,14 @@ class ItemChooser:
         """Return the ready entries, starting with the fresh or the overdue ones of `rank`."""
         scheduler = self._scheduler(rank)
         following = next(self._fresh_of(rank, attempt), None)
-        start = bisect_left(self._retries, (rank,))
-        retries = takewhile(lambda key: key[0] == rank, islice(self._retries, start, None))
-        preferred = _unlocked((name for _, _, name in retries), attempt)
+        preferred = _unlocked(self._index.retries_of(rank), attempt)
         if following is None or self._needs_read(following):
             scheduler.note_no_fresh_item()
         elif scheduler.current is NextItem.FRESH:
             preferred = self._fresh_of(rank, attempt)
         elif self._entries[following].tries:  # an immediate retry does not wait for its turn
             preferred = chain([following], preferred)
-        return _distinct(chain(preferred, _unlocked(self._ready, attempt)))
+        return _distinct(chain(preferred, _unlocked(self._index.ready, attempt)))
 
     def _step_for(self, order: Iterator[str], attempt: Attempt, wanted: int) -> Step:
         """Return the step that takes one of the first `wanted` entries in `order`, or that prepares it."""
@@ -284,12 +262,11 @@ class ItemChooser:
             return  # another task has already passed on a later listing
         entries = unclaimed_entries(names, ())
         is_complete = len(names) >= children
-        known = self._names if is_complete else self._names[: bisect_right(self._names, max(names))]
-        self._forget(set(known).difference(entries))
-        new = [name for name in entries if name not in self._entries]
-        self._entries.update((name, _Entry(name, rank_of(name))) for name in new)
-        for keys in (self._names, self._fresh, self._ready):
-            _insert(keys, new)
+        known = self._index.names
+        if not is_complete:
+            known = known[: bisect_right(known, max(names))]
+        self._index.forget(set(known).difference(entries))
+        self._index.add([name for name in entries if name not in self._entries])
         creates = (changes + children) // 2
         if creates != self._creates:
             self._horizon = ""
@@ -302,7 +279,7 @@ class ItemChooser:
         self._others = locks + len(names) - len(entries)
 
     def note_gone(self, names: Iterable[str]) -> None:
-        self._forget(self._entries.keys() & names)
+        self._index.forget(self._entries.keys() & names)
 
     def note_read(self, name: str, state: EntryState | None, now: float) -> None:
         """Record the state of an entry, or None if it is unreadable. Its claim then raises that error."""
@@ -312,14 +289,14 @@ class ItemChooser:
         if state is None:
             return
         due = self.due_time(name, state, now)
-        self._unfile(entry)
+        self._index.unfile(entry)
         if entry.identity != state.identity:
             entry.identity = state.identity
             entry.uncounted_tries = self._inherited.pop((name, state.identity), 0)
-            entry.is_unmovable = False
+            entry.is_set_aside_refused = False
         entry.stored_tries = state.tries
         entry.due = due
-        self._file(entry, now)
+        self._index.file(entry, now)
 
     def note_choice(self, name: str, state: EntryState, now: float) -> bool:
         """Like `note_read`, for the chosen entry. Returns whether the choice stands. It does not if the item
@@ -349,43 +326,43 @@ class ItemChooser:
             self._budget += BUDGET_PER_RETRY
         if is_retry or entry.rank in self._schedulers:
             self._scheduler(entry.rank).note_claim(now, is_retry=is_retry)
-        self._unfile(entry)
-        entry.is_unmovable = False
-        self._file(entry, now)
+        self._index.unfile(entry)
+        entry.is_set_aside_refused = False
+        self._index.file(entry, now)
 
     def note_consumed(self, name: str, identity: object) -> None:
         if name in self._entries and self._entries[name].identity == identity:
-            self._forget([name])
+            self._index.forget([name])
 
     def note_failure(self, name: str, identity: object, tries: int, now: float, *, is_counted: bool) -> None:
         """Record that try number `tries` of an item has failed, and whether its claim has stored the try."""
         entry = self._entries.get(name)
         if entry is None or entry.identity != identity or entry.tries > tries:
             return
-        self._unfile(entry)
+        self._index.unfile(entry)
         if is_counted:
             entry.stored_tries = tries - entry.uncounted_tries
         else:
             entry.uncounted_tries = tries - entry.stored_tries
         entry.due = now + retry_delay(tries, self._longest_delay)
-        self._file(entry, now)
+        self._index.file(entry, now)
         if retry_delay(tries - 1, self._longest_delay):
             self._budget += BUDGET_PER_SECOND * self._scheduler(entry.rank).note_failed_retry(now)
 
-    def note_refused_move(self, name: str, now: float) -> None:
+    def note_refused_set_aside(self, name: str, now: float) -> None:
         """Record that an item cannot be moved to the dead letters. It backs off, and is then tried again."""
         if (entry := self._entries.get(name)) is not None:
-            self._unfile(entry)
-            entry.is_unmovable = True
+            self._index.unfile(entry)
+            entry.is_set_aside_refused = True
             entry.due = now + retry_delay(entry.tries, self._longest_delay)
-            self._file(entry, now)
+            self._index.file(entry, now)
 
     # -- the state --------------------------------------------------------------------------------------
 
-    def _is_exhausted(self, entry: _Entry) -> bool:
-        return entry.tries >= self._tries_max and not entry.is_unmovable
+    def _is_exhausted(self, entry: Entry) -> bool:
+        return entry.tries >= self._tries_max and not entry.is_set_aside_refused
 
-    def _is_failing(self, entry: _Entry) -> bool:
+    def _is_failing(self, entry: Entry) -> bool:
         """An exhausted item counts as fresh, so that it is moved without a delay."""
         return retry_delay(entry.tries, self._longest_delay) > 0 and not self._is_exhausted(entry)
 
@@ -395,33 +372,6 @@ class ItemChooser:
                 self._schedulers.clear()
             self._schedulers[rank] = RetryScheduler(self._first_turn)
         return self._schedulers[rank]
-
-    def _file(self, entry: _Entry, now: float) -> None:
-        if not self._is_failing(entry):
-            insort(self._fresh, entry.name)
-            insort(self._ready, entry.name)
-        elif entry.due > now:
-            insort(self._in_backoff, (entry.due, entry.name))
-        else:
-            insort(self._retries, (entry.rank, entry.due, entry.name))
-            insort(self._ready, entry.name)
-
-    def _unfile(self, *entries: _Entry) -> None:
-        names = [entry.name for entry in entries]
-        _remove(self._fresh, names)
-        _remove(self._ready, names)
-        _remove(self._in_backoff, [(entry.due, entry.name) for entry in entries])
-        _remove(self._retries, [(entry.rank, entry.due, entry.name) for entry in entries])
-
-    def _forget(self, names: Collection[str]) -> None:
-        self._unfile(*map(self._entries.pop, names))
-        _remove(self._names, names)
-
-    def _end_backoffs(self, now: float) -> None:
-        ended = list(takewhile(lambda key: key[0] <= now, self._in_backoff))
-        del self._in_backoff[: len(ended)]
-        _insert(self._retries, [(self._entries[name].rank, due, name) for due, name in ended])
-        _insert(self._ready, [name for _, name in ended])
 
 
 def _list_more(attempt: Attempt, known: int) -> ListMore:
@@ -439,24 +389,3 @@ def _distinct(names: Iterable[str]) -> Iterator[str]:
         if name not in seen:
             seen.add(name)
             yield name
-
-
-def _insert(keys: list[Any], new: Collection[Any]) -> None:
-    if len(new) > _BULK_KEYS:
-        keys.extend(new)
-        keys.sort()
-        return
-    for key in new:
-        insort(keys, key)
-
-
-def _remove(keys: list[Any], old: Collection[Any]) -> None:
-    """Remove those of `old` that are in the sorted list `keys`."""
-    if len(old) > _BULK_KEYS:
-        removed = set(old)
-        keys[:] = [key for key in keys if key not in removed]
-        return
-    for key in old:
-        index = bisect_left(keys, key)
-        if keys[index : index + 1] == [key]:
-            del keys[index]

@@ -22,10 +22,21 @@ import trio
 from coord import Client, GetChildren, GetData, NoNode, Stat, Watch
 from coord.client.compound_operations import first_children, read_many
 from coord.client.versions import identity_of
-from coord.recipes.queues.choice import Attempt, Confirm, EntryState, ItemChooser, ListMore, Read, Take, Wait
+from coord.recipes.queues.backoff import NextItem
+from coord.recipes.queues.choice import (
+    FIRST_BUDGET,
+    Attempt,
+    Confirm,
+    EntryState,
+    ItemChooser,
+    ListMore,
+    Read,
+    Take,
+    Wait,
+)
+from coord.recipes.queues.dead_letters import tries_of
 from coord.recipes.queues.item import ItemClaim
 from coord.recipes.queues.layout import INT32_MAX, child_path, front_entries, unclaimed_entries
-from coord.recipes.queues.retries import tries_of
 
 logger = logging.getLogger("recipes")
 
@@ -49,7 +60,9 @@ class QueueFront:
     def __init__(self, zk: Client, entries: str, tries: int | None, longest_delay: float) -> None:
         self._zk = zk
         self._entries = entries
-        self._chooser = ItemChooser(tries, longest_delay, random.random())
+        first_turn = random.choice([NextItem.FRESH, NextItem.OVERDUE])
+        first_budget = FIRST_BUDGET / (1 - random.random())  # above n times the minimum with probability 1/n
+        self._chooser = ItemChooser(tries, longest_delay, first_turn, first_budget)
         self._origin: object = None  # the session and the parent that the chooser knows about
         self._clock_offset: float | None = None
         self._entry_bytes = 0  # the size of the largest entry of the last read
@@ -139,14 +152,14 @@ class QueueFront:
         self._entry_bytes = stat.data_length
         return self._chooser.note_choice(name, self._state_of(stat), trio.current_time())
 
-    def must_move(self, name: str) -> bool:
-        return self._chooser.must_move(name)
+    def must_set_aside(self, name: str) -> bool:
+        return self._chooser.must_set_aside(name)
 
     def uncounted_tries(self, name: str) -> int:
         return self._chooser.uncounted_tries(name)
 
-    def note_refused_move(self, name: str) -> None:
-        self._chooser.note_refused_move(name, trio.current_time())
+    def note_refused_set_aside(self, name: str) -> None:
+        self._chooser.note_refused_set_aside(name, trio.current_time())
 
     def note_gone(self, name: str) -> None:
         self._has_missed = True

@@ -27,8 +27,8 @@ from coord.recipes.base.fence import CollectedWrites, Write
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.errors import BadEntry, OutcomeUnknown
+from coord.recipes.queues.dead_letters import DeadLetters
 from coord.recipes.queues.layout import QueueLayout, child_path
-from coord.recipes.queues.retries import DeadLetters
 
 CONSUMED: Final = b" consumed"
 """Appended to the lock znode's data when the item is consumed together with other writes."""
@@ -317,7 +317,7 @@ class Item:
                 await consumption.commit()
             except NoNode:
                 await self._dead_letters.create_parent()
-        self._dead_letters.log_move(self.name, self.tries)
+        self._dead_letters.log_set_aside(self.name, self.tries)
 
     @property
     def _has_lock(self) -> bool:

@@ -1,4 +1,4 @@
-"""Lists the items of a queue without taking them, and removes an item that no consumer holds.
+"""Lists the items of a queue, removes one that no consumer holds, and takes one away from a hung consumer.
 
 The consumers of coord, kazoo and Curator all create an entry's lock znode before they process the item, and
 skip an entry that is gone by then. A transaction that can create the lock znode may therefore delete the
@@ -12,12 +12,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from coord import ACL, Client, GetData, NoAuth, NodeExists, NoNode, Stat
+from coord import ACL, BadVersion, Client, GetData, NoAuth, NodeExists, NoNode, Stat
 from coord.client.compound_operations import read_many
 from coord.internal.backoff import count_conflict
-from coord.internal.retry import Retry
+from coord.internal.retry import Retry, idempotent
 from coord.recipes.errors import OutcomeUnknown
+from coord.recipes.queues.dead_letters import tries_of
 from coord.recipes.queues.layout import (
+    CuratorQueueLayout,
     QueueLayout,
     child_path,
     is_delayed,
@@ -25,7 +27,6 @@ from coord.recipes.queues.layout import (
     priority_of,
     unclaimed_entries,
 )
-from coord.recipes.queues.retries import tries_of
 from coord.recipes.queues.status import children_of
 
 
@@ -184,3 +185,38 @@ async def remove_item(zk: Client, layout: QueueLayout, acl: Sequence[ACL] | None
     if retry.maybe_applied:
         raise OutcomeUnknown(path=path, operation="remove")
     return False
+
+
+async def release_item(zk: Client, layout: QueueLayout, name: str, session_id: int | None) -> bool:
+    """Delete the lock that the item has now, and return whether it had one, of `session_id` if given."""
+    if layout.taken is None:
+        raise ValueError(f"lock_path is required to release items of the queue {layout.entries}")
+    if not unclaimed_entries([name], ()):
+        raise ValueError(f"expected an item's name, as returned by `held` or `pending`, got {name!r}")
+    entry_path = child_path(layout.entries, name)
+    lock_path = child_path(layout.taken, name)
+
+    @idempotent()
+    async def read() -> tuple[Stat | None, Stat | None]:
+        """The entry is read first, so its version precedes any claim that replaces the lock."""
+        entry = await zk.exists(entry_path, linearizable=True)
+        return entry, await zk.exists(lock_path)
+
+    entry, lock = await read()
+    if entry is None or lock is None or session_id not in (None, lock.ephemeral_owner):
+        return False
+    if not lock.ephemeral_owner:
+        raise ValueError(f"expected an ephemeral lock, but {lock_path} is persistent: check the lock path")
+    czxid = lock.czxid
+    retry = Retry(BadVersion, NoNode)
+    while entry is not None and lock is not None and lock.czxid == czxid:
+        with retry:
+            async with zk.transaction() as transaction:
+                transaction.check(entry_path, entry.version)
+                transaction.delete(lock_path, version=lock.version)
+                if isinstance(layout, CuratorQueueLayout):  # Curator's consumers watch only the entries
+                    transaction.create(child_path(layout.entries, "wake"))
+                    transaction.delete(child_path(layout.entries, "wake"))
+            return True
+        entry, lock = await read()
+    return retry.maybe_applied

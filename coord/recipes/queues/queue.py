@@ -1,8 +1,8 @@
 """A distributed work queue. An item is consumed if the block that processes it succeeds, and put back if not.
 
-An item is stored in an *entry* znode (`queues.layout`). `queues.item` consumes an item, and `queues.retries`
-has the dead letters. `queues.delays` keeps the items that were put with a delay, and
-`queues.workers` is the loop of `Queue.run`.
+An item is stored in an *entry* znode (`queues.layout`). `queues.putting` creates it, `queues.claiming` waits
+for an item and claims it, and `queues.item` consumes it. `queues.delays` keeps the items that were put with a
+delay, `queues.dead_letters` those that have failed too often. `queues.workers` is the loop of `Queue.run`.
 
 - A consumer claims an item by creating an ephemeral *lock* znode with the entry's name below the path
   `taken`, in a transaction that checks the entry. Other consumers reuse that name, so the lock's data is a
@@ -18,10 +18,6 @@ has the dead letters. `queues.delays` keeps the items that were put with a delay
 - An item that has failed several times is delayed, and later items are taken first. Other libraries ignore
   the delay. An item that reaches the queue's limit of tries is moved to the dead letters (`aside` in the
   API), by its last consumer or the next.
-- Every attempt lists the first entries again (`queues.choice`), so an item with a higher priority is never
-  overtaken. Competing consumers choose at random among the first items of the same priority.
-- A waiting consumer watches the entries and the locks, and lists both again after any change or a new
-  session. If many consumers are idle, only a few of them watch (`_IdleConsumer`).
 
 Synopsis::
 
@@ -39,75 +35,61 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
-from uuid import uuid4
 
 import trio
 
 from coord import (
     ACL,
-    BadVersion,
     Client,
     CoordError,
     Loss,
     NoAuth,
     Node,
-    NodeExists,
     NoNode,
-    RequestFailed,
-    RequestTooLarge,
     SessionState,
-    Stat,
     Transaction,
     Watch,
 )
 from coord.client.compound_operations import first_children, read_or_watch
-from coord.client.versions import identity_of
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import async_callbacks
-from coord.internal.retry import Retry, idempotent
+from coord.internal.retry import idempotent
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_names import KAZOO, Layout
-from coord.recipes.base.contender_queue import WaitQueue
 from coord.recipes.base.exit_status import DelayedExit
 from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import hold_grant
 from coord.recipes.base.hold_limit import check_hold_limit
-from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.reentrancy import Caller, current_owner
 from coord.recipes.base.release import RELEASE_SECONDS, release_znode
 from coord.recipes.base.stopping import admit_work, checked_grace, working_on_item
-from coord.recipes.base.timeouts import LongWait, WaitLimit
-from coord.recipes.errors import ItemLost, LayoutConflict
-from coord.recipes.queues.choice import Take, Wait
+from coord.recipes.base.timeouts import WaitLimit
+from coord.recipes.errors import ItemLost
+from coord.recipes.queues.claiming import CLAIM_SECONDS, LAYOUT_SECONDS, Claimer, layout_conflict
+from coord.recipes.queues.dead_letters import DeadLetters
 from coord.recipes.queues.delays import DelayedItems
 from coord.recipes.queues.front import QueueFront
-from coord.recipes.queues.item import LOCK_VERSION, Item, ItemClaim
+from coord.recipes.queues.item import Item, ItemClaim
 from coord.recipes.queues.layout import (
     INT32_MAX,
     KazooQueueLayout,
-    child_path,
     queue_layout,
     unclaimed_entries,
 )
-from coord.recipes.queues.pending import PendingItem, list_held, list_pending, remove_item
+from coord.recipes.queues.pending import PendingItem, list_held, list_pending, release_item, remove_item
 from coord.recipes.queues.putting import Producer
-from coord.recipes.queues.retries import DeadLetters, tries_of
-from coord.recipes.queues.status import QueueStatus, read_status, release_item
+from coord.recipes.queues.status import QueueStatus, read_status
 from coord.recipes.queues.workers import Workers
 
 logger = logging.getLogger("recipes")
 
 SIZE_SAMPLE: Final = 100
 """If this many first children are all entries, `size` assumes that the others are entries, too."""
-CLAIM_SECONDS: Final = 1.0
-"""How long after its timeout `take` may still finish the requests that claim an item, or refund it."""
-LAYOUT_SECONDS: Final = 1.0
-"""A busy queue looks for items of the other layout this often."""
 
 
 class Queue:
@@ -158,6 +140,11 @@ class Queue:
         self._front = QueueFront(self._zk, self._layout.entries, self._tries, self._longest_delay)
         self._delayed = DelayedItems(self._zk, self._layout, self._acl)
         self._layout_checked = -math.inf
+
+    def _follow_clock(self) -> None:
+        """Every operation starts here, because it may be the first one in this trio run."""
+        if self._clock is not (clock := trio.lowlevel.current_clock()):
+            self._reset_times(clock)
 
     def __repr__(self) -> str:
         return f"<Queue {self.path}>"
@@ -220,19 +207,14 @@ class Queue:
     async def _check_layout(self, watch: Watch | None = None) -> None:
         """Raise `LayoutConflict` if the path has items that we would never see. `watch` fires when some may
         have arrived."""
-        if self._clock is not (clock := trio.lowlevel.current_clock()):  # every operation starts here
-            self._reset_times(clock)
+        self._follow_clock()
         if watch is None and trio.current_time() < self._layout_checked + LAYOUT_SECONDS:
             return
         with suppress(NoAuth):  # a producer may lack the permission to read
             names = await read_or_watch(self._zk, self._zk.children, self._layout.other_layout_entries, watch)
             if others := unclaimed_entries(names or (), ()):
-                raise self._conflict(others[0])
+                raise layout_conflict(self.path, others[0])
         self._layout_checked = trio.current_time()
-
-    def _conflict(self, name: str) -> LayoutConflict:
-        why = f"the item {name} has another layout: use the same layout in all clients"
-        return LayoutConflict(why, path=self.path)
 
     async def _make_parents(self) -> None:
         """Create the parents after `NoNode`, so that the caller can retry."""
@@ -415,10 +397,11 @@ class Queue:
         if not wait:  # also with a timeout of 0
             limit = replace(limit, busy_error=trio.WouldBlock)
         extra_seconds = CLAIM_SECONDS if self._is_connected else 0.0
+        claimer = self._claimer()
 
         async def claim_next() -> ItemClaim:
             async with limit.enforce(self._zk, self.path, "had no item", extra_seconds=extra_seconds):
-                return await self._claim_next(limit.deadline, wait=limit.wait, may_ignore_backoff=not wait)
+                return await claimer.claim_next(limit.deadline, wait=limit.wait, may_ignore_backoff=not wait)
 
         claim = await admit_work(claim_next, limit, self.path)
         item: Item | None = None
@@ -426,7 +409,7 @@ class Queue:
 
         async def release() -> None:
             if item is None or (isinstance(owner, Caller) and not owner.has_entered):  # the block never began
-                await self._refund(claim.name, claim.version, claim.lock.path, claim.lock.attempt_id)
+                await claimer.refund(claim.name, claim.version, claim.lock.path, claim.lock.attempt_id)
                 return
             if item.consumed:
                 self._front.note_consumed(claim)
@@ -460,6 +443,20 @@ class Queue:
                     await item.consume().commit()
             delayed_exit.reraise()
 
+    def _claimer(self) -> Claimer:
+        self._follow_clock()
+        return Claimer(
+            self._zk,
+            self.path,
+            self._layout,
+            self._acl,
+            self._front,
+            self._delayed,
+            self._dead_letters,
+            self._check_layout,
+            self._make_parents,
+        )
+
     @property
     def _is_connected(self) -> bool:
         return self._zk.session.state.value is SessionState.CONNECTED
@@ -473,237 +470,5 @@ class Queue:
                 try:
                     await item.set_aside()
                 except CoordError as error:
-                    self._front.note_refused_move(item.name)
+                    self._front.note_refused_set_aside(item.name)
                     logger.warning("could not dead-letter item %s of %s: %s", item.name, self.path, error)
-
-    async def _claim_next(
-        self, deadline: float, *, wait: bool, may_ignore_backoff: bool = False
-    ) -> ItemClaim:
-        """Wait for an item and claim it. The wait continues across reconnects and new sessions."""
-        taken, idle_path = self._layout.taken, self._layout.idle_queues
-        if taken is None or idle_path is None:
-            raise ValueError(f"lock_path is required to take items from the queue {self.path}")
-        long_wait = LongWait(f"an item in the queue {self.path}", expected=True)
-        with closing(_IdleConsumer(self._zk, idle_path, self._acl)) as consumer:
-            while True:
-                with Retry():
-                    await self._check_layout()
-                    ready, ignore_delay = list[str](), False
-                    if consumer.unbeaten:  # otherwise a faster consumer has probably emptied the queue
-                        ready = _names_of(await self._find_next(taken))
-                    if not ready and wait:
-                        ready = await self._wait_for_items(taken, consumer, long_wait, deadline)
-                    elif not ready:
-                        ready, ignore_delay = await self._available_now(taken, may_ignore_backoff)
-                    if len(ready) > 1:
-                        consumer.close()  # there is more work, so let the next idle consumer watch
-                    with self._front.choose(ready) as name:
-                        claim = await self._read_and_claim(name, taken, deadline, ignore_delay=ignore_delay)
-                        if claim is not None:
-                            self._front.note_claim(name)
-                            return claim
-
-    async def _read_and_claim(
-        self, name: str, taken: str, deadline: float, *, ignore_delay: bool
-    ) -> ItemClaim | None:
-        """Returns None if the item has to be skipped, or if another consumer was faster."""
-        if name.partition("-")[0] != self._layout.prefix(None).partition("-")[0]:
-            raise self._conflict(name)  # such as an item of kazoo's Queue, which has no locks
-        node = await read_or_watch(self._zk, self._zk.get, child_path(self._layout.entries, name), None)
-        if node is None:
-            self._front.note_gone(name)
-            count_conflict(child_path(self._layout.entries, name))
-        elif await self._should_skip(name, *node, ignore_delay=ignore_delay):
-            return None
-        claim = None if node is None else await self._claim(name, taken, *node, deadline)
-        self._front.note_race(won=claim is not None)
-        return claim
-
-    async def _should_skip(self, name: str, raw: bytes, stat: Stat, *, ignore_delay: bool) -> bool:
-        """Whether to skip this item because it is not its turn, or it has no tries left and is set aside."""
-        is_its_turn = self._front.note_entry(name, stat)
-        tries = tries_of(stat) + self._front.uncounted_tries(name)
-        if self._front.must_move(name):
-            if await self._dead_letters.add(name, raw, stat, tries):
-                return True
-            self._front.note_refused_move(name)
-            is_its_turn = False
-        return not (is_its_turn or ignore_delay)
-
-    async def _wait_for_items(
-        self, taken: str, consumer: _IdleConsumer, long_wait: LongWait, deadline: float
-    ) -> list[str]:
-        """Wait until there are items to take; returns their names. Raises `trio.TooSlowError`."""
-        while True:
-            with self._zk.watch() as watch:
-                should_watch = consumer.should_watch
-                found = await self._find_next(taken, watch if should_watch else None)
-                if isinstance(found, Take):
-                    return found.names
-                if should_watch:
-                    due = min(found.due, await self._delayed.move_due(force=True))  # after the watch is set
-                    if due == -math.inf:  # items were moved
-                        continue
-                    with trio.fail_at(deadline), trio.move_on_at(due):
-                        await long_wait.wait(partial(self._until_changed, watch))
-                    consumer.note_change()
-                    continue
-            with trio.fail_at(deadline):
-                await consumer.wait()
-
-    async def _until_changed(self, watch: Watch) -> None:
-        with trio.move_on_after(LAYOUT_SECONDS) as idle:
-            await watch.wait()
-        if idle.cancelled_caught:
-            await self._check_layout(watch)
-            await watch.wait()
-
-    async def _available_now(self, taken: str, may_ignore_backoff: bool) -> tuple[list[str], bool]:
-        """The items that can be taken now, and whether they are delayed ones. Raises `trio.WouldBlock` if
-        there is none."""
-        await self._zk.sync(self._layout.entries)
-        while True:
-            more_are_due = await self._delayed.move_due(force=True) <= trio.current_time()
-            found = await self._find_next(taken)
-            if isinstance(found, Take):
-                return found.names, False
-            if found.name is not None and may_ignore_backoff:
-                return [found.name], True
-            if not more_are_due:
-                raise trio.WouldBlock(f"{self.path} has no item")
-
-    async def _find_next(self, taken: str, watch: Watch | None = None) -> Take | Wait:
-        """Find the first unclaimed entries. `watch` fires when there may be others."""
-        while True:
-            await self._delayed.move_due()
-            try:
-                return await self._front.read(taken, watch)
-            except NoNode:
-                await self._make_parents()
-
-    async def _claim(
-        self, name: str, taken: str, raw: bytes, stat: Stat, deadline: float
-    ) -> ItemClaim | None:
-        """Claim the entry that was read. Returns None if another consumer was faster."""
-        attempt_id, path = uuid4().hex.encode(), child_path(taken, name)
-        try:
-            try:
-                return await self._create_lock(name, Node(raw, stat), path, attempt_id, counted=True)
-            except (NoAuth, RequestTooLarge):
-                return await self._create_lock(name, Node(raw, stat), path, attempt_id, counted=False)
-        except BaseException:
-            await self._refund(name, stat.version, path, attempt_id, deadline + CLAIM_SECONDS)
-            raise
-
-    async def _create_lock(
-        self, name: str, node: Node, path: str, attempt_id: bytes, *, counted: bool
-    ) -> ItemClaim | None:
-        """Create the entry's lock znode at `path`. If `counted`, the same transaction counts the try."""
-        entry, version = child_path(self._layout.entries, name), node.stat.version
-        transaction = self._zk.transaction()
-        tries = tries_of(node.stat) + 1
-        lock = None
-        if counted:
-            transaction.set(entry, node.data, version=version)
-        else:
-            transaction.check(entry, version)
-        # Create the lock empty and then fill it, because only the reply to a set has the Stat with the token.
-        transaction.create(path, b"", acl=self._acl, ephemeral=True)
-        transaction.set(path, attempt_id, version=0)
-        with Retry(NodeExists, NoNode, BadVersion, new_session=False) as attempt:
-            written, _, stat = await transaction.commit()
-            assert isinstance(stat, Stat)
-            lock = OwnZnode(path, stat.czxid, stat.ephemeral_owner, attempt_id)
-            if isinstance(written, Stat):  # it includes a refund that came after our read
-                tries = tries_of(written)
-        if attempt.maybe_applied:
-            lock = await self._find_lock(path, attempt_id)
-        if lock is None:
-            return None
-        tries += self._front.uncounted_tries(name)
-        return ItemClaim(name, node.data, lock, tries, version, identity_of(node.stat), counted)
-
-    async def _find_lock(self, path: str, attempt_id: bytes | None) -> OwnZnode | None:
-        """Return our lock znode at `path`, if a transaction without a reply has created it."""
-        with suppress(NoNode):
-            data, stat = await self._zk.get(path, linearizable=True)
-            if data == attempt_id and stat.ephemeral_owner == self._zk.session.id:
-                return OwnZnode(path, stat.czxid, stat.ephemeral_owner, attempt_id)
-        return None  # it is missing, or belongs to another consumer or an earlier session
-
-    async def _refund(
-        self, name: str, version: int, path: str, attempt_id: bytes | None, wait_until: float = math.inf
-    ) -> None:
-        """Undo the claim of an entry at `version`, if it was applied, because its block will not begin. The
-        client's janitor (its background cleanup task) does this, so an outage only delays the refund. This
-        method waits for the janitor briefly, and not beyond the time `wait_until`."""
-
-        async def undo() -> None:
-            if await self._find_lock(path, attempt_id):
-                entry = child_path(self._layout.entries, name)
-                try:
-                    async with self._zk.transaction() as transaction:
-                        transaction.delete(path, version=LOCK_VERSION)
-                        transaction.check(entry, version + 1)  # fails if the claim was not counted
-                        transaction.create(child_path(entry, "refund"))  # see `tries_of`
-                        transaction.delete(child_path(entry, "refund"))
-                except RequestFailed:
-                    self._zk.janitor.delete(path, mark=attempt_id)
-
-        self._zk.janitor.defer(path, undo)
-        if self._zk.session.is_responsive():  # the program may close its client next
-            with trio.move_on_at(min(wait_until, trio.current_time() + RELEASE_SECONDS), shield=True):
-                await self._zk.janitor.flush()
-
-
-def _names_of(found: Take | Wait) -> list[str]:
-    return found.names if isinstance(found, Take) else []
-
-
-IDLE_QUEUES: Final = 2
-
-
-class _IdleConsumer:
-    """Decides whether one idle consumer watches for work, so that a new item wakes a few consumers, not all.
-
-    A new consumer watches. If it is woken but others take the item, it joins a wait queue, ``PATH-0`` or
-    ``PATH-1``, in which only the first consumer watches. That consumer leaves when it gets an item or sees
-    several.
-
-    The session id selects the wait queue. If a process hangs or crashes, the head of the other queue
-    therefore still sees new work. The wait queues only decide who watches: any consumer, including kazoo's
-    and Curator's, can take any item. If a wait queue cannot be created, every consumer watches.
-    """
-
-    def __init__(self, zk: Client, path: str, acl: Sequence[ACL] | None) -> None:
-        self._zk = zk
-        self._path = path
-        self._acl = acl
-        self._znode: OwnZnode | None = None
-        self.unbeaten = True
-        """Whether this consumer has not lost a race for an item yet."""
-        self._refused = False  # whether an ACL denies access to the wait queue
-
-    @property
-    def should_watch(self) -> bool:
-        return self.unbeaten or (self._znode is not None and self._znode.session_id == self._zk.session.id)
-
-    def note_change(self) -> None:
-        """Record a wakeup. If the consumer then gets no item, it has lost a race and joins a wait queue."""
-        self.unbeaten = self._refused
-
-    async def wait(self) -> None:
-        """Wait until this consumer is the head of its wait queue."""
-        queue = WaitQueue(self._zk, f"{self._path}-{self._zk.session.id % IDLE_QUEUES}", KAZOO, acl=self._acl)
-        try:
-            self._znode = await queue.reach_front(b"")
-        except NoAuth:
-            self._refused = self.unbeaten = True
-
-    def close(self) -> None:
-        """Leave the wait queue, so that the next consumer watches. Does not wait."""
-        znode, self._znode = self._znode, None
-        if znode is not None:
-            if znode.deletion_watch is not None:
-                znode.deletion_watch.close()
-            self._zk.janitor.delete(znode.path)

@@ -1,4 +1,4 @@
-"""Counts the items of a queue, and takes an item away from a hung consumer."""
+"""Counts the items of a queue."""
 
 from __future__ import annotations
 
@@ -6,12 +6,10 @@ import time
 from contextlib import suppress
 from dataclasses import dataclass
 
-from coord import BadVersion, Client, NoAuth, NoNode, Stat
+from coord import Client, NoAuth, NoNode
 from coord.client.compound_operations import first_children
-from coord.internal.retry import Retry, idempotent
 from coord.recipes.queues.layout import (
     INT32_MAX,
-    CuratorQueueLayout,
     QueueLayout,
     child_path,
     number_of,
@@ -73,38 +71,3 @@ async def children_of(zk: Client, parent: str, count: int = INT32_MAX) -> tuple[
     except NoNode:
         return [], 0
     return names, stat.num_children
-
-
-async def release_item(zk: Client, layout: QueueLayout, name: str, session_id: int | None) -> bool:
-    """Delete the lock that the item has now, and return whether it had one, of `session_id` if given."""
-    if layout.taken is None:
-        raise ValueError(f"lock_path is required to release items of the queue {layout.entries}")
-    if not unclaimed_entries([name], ()):
-        raise ValueError(f"expected an item's name, as returned by `held` or `pending`, got {name!r}")
-    entry_path = child_path(layout.entries, name)
-    lock_path = child_path(layout.taken, name)
-
-    @idempotent()
-    async def read() -> tuple[Stat | None, Stat | None]:
-        """The entry is read first, so its version precedes any claim that replaces the lock."""
-        entry = await zk.exists(entry_path, linearizable=True)
-        return entry, await zk.exists(lock_path)
-
-    entry, lock = await read()
-    if entry is None or lock is None or session_id not in (None, lock.ephemeral_owner):
-        return False
-    if not lock.ephemeral_owner:
-        raise ValueError(f"expected an ephemeral lock, but {lock_path} is persistent: check the lock path")
-    czxid = lock.czxid
-    retry = Retry(BadVersion, NoNode)
-    while entry is not None and lock is not None and lock.czxid == czxid:
-        with retry:
-            async with zk.transaction() as transaction:
-                transaction.check(entry_path, entry.version)
-                transaction.delete(lock_path, version=lock.version)
-                if isinstance(layout, CuratorQueueLayout):  # Curator's consumers watch only the entries
-                    transaction.create(child_path(layout.entries, "wake"))
-                    transaction.delete(child_path(layout.entries, "wake"))
-            return True
-        entry, lock = await read()
-    return retry.maybe_applied

@@ -11,7 +11,7 @@ import trio
 
 import coord
 from coord import Client
-from coord.recipes.queues.queue import IDLE_QUEUES
+from coord.recipes.queues.claiming import IDLE_QUEUES
 from coord.wire.records import Op
 from recipes import Counter, DoubleBarrier, Lock, Queue, ReadWriteLock, Semaphore
 from tests.support.extent import NIGHTLY

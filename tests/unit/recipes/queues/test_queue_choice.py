@@ -8,18 +8,19 @@ import random
 from bisect import insort
 from collections import Counter, defaultdict
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import pairwise, product
 
 import pytest
 
 from coord.recipes.queues import choice
-from coord.recipes.queues.backoff import TRIES_WITHOUT_DELAY, retry_delay
+from coord.recipes.queues.backoff import TRIES_WITHOUT_DELAY, NextItem, retry_delay
 from coord.recipes.queues.choice import Attempt, Confirm, EntryState, ItemChooser, ListMore, Read, Take, Wait
 from coord.recipes.queues.layout import rank_of
 from tests.support.extent import extent
 
 STEPS_MAX = 10_000
 """An attempt that needs more steps spins."""
+FIRST_TURNS = [NextItem.FRESH, NextItem.OVERDUE]
 
 
 @pytest.fixture(autouse=True)
@@ -67,8 +68,11 @@ class Model:
         self.cost += 1
         return EntryState(name, self.entries[name].tries, self.now - self.entries[name].mtime)
 
-    def consumer(self, luck):
-        return ItemChooser(*self.options, luck)
+    def consumer(self, first_turn=NextItem.FRESH, budgets=1):
+        return ItemChooser(*self.options, first_turn, budgets * choice.FIRST_BUDGET)
+
+    def random_consumer(self, chance):
+        return self.consumer(chance.choice(FIRST_TURNS), 1 / (1 - chance.random()))
 
     def list(self, chooser, count):
         names = self.names[:count]
@@ -108,7 +112,7 @@ class Model:
             assert isinstance(found, Take)
             name = found.names[0]
             is_its_turn = chooser.note_choice(name, self.state(name), self.now)
-            if chooser.must_move(name):
+            if chooser.must_set_aside(name):
                 self.move(chooser, name)
             elif is_its_turn:
                 chooser.note_claim(name, self.now)
@@ -120,7 +124,7 @@ class Model:
             self.delete(name)
             return
         self.failures[chooser, name, "move"].append(self.now)
-        chooser.note_refused_move(name, self.now)
+        chooser.note_refused_set_aside(name, self.now)
 
     def work(self, chooser, seconds=0.01):
         """Process one item, if there is one, and return its name."""
@@ -142,7 +146,7 @@ class Model:
             entry.mtime = began
         self.failures[chooser, name, "try"].append(self.now)
         chooser.note_failure(name, name, tries, self.now, is_counted=entry.is_writable)
-        if chooser.must_move(name):
+        if chooser.must_set_aside(name):
             self.move(chooser, name)
         return name
 
@@ -173,7 +177,7 @@ seeds = pytest.mark.parametrize("seed", range(extent(30)))
 def test_no_item_waits_forever_and_no_failed_step_is_repeated_without_a_pause(seed):
     chance = random.Random(seed)
     model = Model(tries=chance.choice([None, 1, 6]), longest_delay=chance.choice([0.005, 1.0]))
-    consumers = [model.consumer(chance.random()) for _ in range(chance.choice([1, 3]))]
+    consumers = [model.random_consumer(chance) for _ in range(chance.choice([1, 3]))]
     names = fill(model, chance)
     names += [model.put() for _ in range(3)]
     for _ in range(60 * len(names) + 500):
@@ -195,7 +199,7 @@ def test_no_item_waits_forever_and_no_failed_step_is_repeated_without_a_pause(se
 def test_no_untried_item_of_a_higher_priority_is_overtaken(seed):
     chance = random.Random(seed)
     model = Model(longest_delay=chance.choice([0.005, 3600]))
-    consumers = [model.consumer(chance.random()) for _ in range(2)]
+    consumers = [model.random_consumer(chance) for _ in range(2)]
     priorities = (10, 20, 30)
     fill(model, chance, priorities)
     healthy = []
@@ -213,7 +217,7 @@ def test_without_a_backoff_the_order_is_strict():
     model = Model(longest_delay=0)
     first = model.put(fails=True, tries=9)
     model.put()
-    consumer = model.consumer(0)
+    consumer = model.consumer()
     assert {model.work(consumer) for _ in range(20)} == {first}
 
 
@@ -223,7 +227,7 @@ def drain(length, *, consumers, failing_priority, has_producer):
     for number in range(length):
         fails = number % 5 == 0
         model.put(failing_priority if fails else 100, fails=fails, tries=14)
-    workers = [model.consumer(0) for _ in range(consumers)]
+    workers = [model.consumer() for _ in range(consumers)]
     with cProfile.Profile() as profile:
         for number in range(length):
             assert model.work(workers[number % consumers], seconds=0.001)
@@ -249,12 +253,12 @@ def test_new_consumers_start_promptly_and_serve_all_items_between_them():
     model = Model()
     for _ in range(100_000):
         model.put(fails=True, tries=3)
-    for luck in (0, 0.25, 0.5, 0.75):
+    for first_turn, budgets in product(FIRST_TURNS, [1, 2]):
         model.cost = 0
-        assert model.claim(model.consumer(luck))
+        assert model.claim(model.consumer(first_turn, budgets))
         assert model.cost < 6000
     healthy = model.put()
-    assert model.claim(model.consumer(0.499)) == healthy
+    assert model.claim(model.consumer(budgets=500)) == healthy
 
 
 def test_a_consumer_finds_a_healthy_item_behind_more_retries_than_its_first_budget():
@@ -262,7 +266,7 @@ def test_a_consumer_finds_a_healthy_item_behind_more_retries_than_its_first_budg
     for _ in range(2000):
         model.put(fails=True, tries=3)
     healthy = model.put()
-    consumer = model.consumer(0)
+    consumer = model.consumer()
     assert healthy in {model.work(consumer, seconds=1) for _ in range(20)}
 
 
@@ -270,7 +274,7 @@ def test_only_the_consumers_own_counts_outlast_a_new_session():
     model = Model(longest_delay=3600)
     model.put(fails=True, tries=15)
     unwritable = model.put(fails=True, is_writable=False)
-    consumer = model.consumer(0)
+    consumer = model.consumer()
     for _ in range(4):
         model.work(consumer)
     assert model.claim(consumer) is None

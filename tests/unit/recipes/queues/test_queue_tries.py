@@ -13,7 +13,7 @@ from trio.testing import MockClock
 
 import coord
 from coord import Client
-from coord.recipes.queues.backoff import retry_delay
+from coord.recipes.queues.backoff import NextItem, retry_delay
 from coord.recipes.queues.choice import EntryState, ItemChooser
 from coord.wire.records import Op
 from recipes import CURATOR, KAZOO, Layout, Queue
@@ -244,7 +244,10 @@ def test_clock_skew_never_lengthens_the_retry_delay() -> None:
     """If the server's clock is behind, an item is retried too early. If it is ahead, the delay is at most as
     long as usual."""
     for age, due in ((0, 512), (3600, 512 - 3600), (-3600, 512)):
-        assert ItemChooser(None, 3600, 0).due_time("one", EntryState("id", 12, age), now=0) == due
+        assert (
+            ItemChooser(None, 3600, NextItem.FRESH, 0).due_time("one", EntryState("id", 12, age), now=0)
+            == due
+        )
 
 
 @pytest.mark.slow
@@ -299,12 +302,12 @@ async def test_an_item_that_was_read_before_a_refund_is_not_set_aside(hosts: str
             nursery.start_soon(take)
             with time_limit("the slow consumer's read"):
                 await arrived.wait()
-            claim = await queue._claim_next(math.inf, wait=True)
+            claim = await queue._claimer().claim_next(math.inf, wait=True)
             proxy.let_pass()
             arrived = proxy.hold(Op.EXISTS)
             with time_limit("the slow consumer's next request"):
                 await arrived.wait()
-            await queue._refund(name, claim.version, claim.lock.path, claim.lock.attempt_id)
+            await queue._claimer().refund(name, claim.version, claim.lock.path, claim.lock.attempt_id)
             proxy.let_pass()
     assert (await queue.size(), await queue.aside()) == (0, {})
 

@@ -111,18 +111,18 @@ class DeadLetters:
         try:
             with Retry(NodeExists, BadVersion) as attempt:
                 await transaction.commit()
-                self.log_move(name, tries)
+                self.log_set_aside(name, tries)
         except NoNode as error:
             if isinstance(error.results[2], NoNode):
                 await self.create_parent()
         if attempt.maybe_applied and await self._is_gone(name):
-            self.log_move(name, tries)
+            self.log_set_aside(name, tries)
 
     @idempotent()
     async def _is_gone(self, name: str) -> bool:
         return await self._zk.exists(child_path(self._layout.entries, name), linearizable=True) is None
 
-    def log_move(self, name: str, tries: int) -> None:
+    def log_set_aside(self, name: str, tries: int) -> None:
         text = "moved item %s of %s to the dead letters after %d %s"
         warn(logger, text, name, self._queue_path, tries, "try" if tries == 1 else "tries")
 

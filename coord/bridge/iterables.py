@@ -17,6 +17,8 @@ from functools import lru_cache
 from types import GeneratorType
 from typing import Any, Final
 
+from coord.bridge.django_state import open_database_connections
+
 NESTED_PARAMETERS: Final = frozenset(("assignment", "targets"))
 """The parameters of coord's own functions that take a mapping whose values are iterables."""
 
@@ -132,7 +134,7 @@ def _closing_database_connections() -> Iterator[None]:
     """While the loop is hidden, Django uses the thread's connections, which no task can check or close. Close
     those that the block opens. One that was open before the loop started may have a transaction or other
     state of the program, so it is checked only after a database error."""
-    earlier = _open_database_connections()
+    earlier = open_database_connections()
     try:
         yield
     except Exception:
@@ -141,14 +143,6 @@ def _closing_database_connections() -> Iterator[None]:
                 connection.close_if_unusable_or_obsolete()
         raise
     finally:
-        for connection in _open_database_connections():
+        for connection in open_database_connections():
             if connection not in earlier:
                 connection.close()
-
-
-def _open_database_connections() -> list[Any]:
-    handler = getattr(sys.modules.get("django.db"), "connections", None)
-    if handler is None or not sys.modules["django.conf"].settings.configured:
-        return []
-    initialized = handler.all(initialized_only=True)
-    return [connection for connection in initialized if connection.connection is not None]

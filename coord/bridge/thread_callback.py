@@ -88,8 +88,9 @@ class ThreadCallback(AwaitedCallback):
     # -- in the trio thread ---------------------------------------------------------------------------
 
     async def run(self) -> Any:
+        thread_name = f"coord {self.name}"
         try:
-            self._thread = self._pool.take(f"coord {self.name}")
+            self._thread = self._pool.take(thread_name)
         except RuntimeError as error:  # the process has reached its limit of threads or memory
             if self._has_item:
                 raise NotStarted(str(error)) from error
@@ -97,17 +98,24 @@ class ThreadCallback(AwaitedCallback):
         self._thread_gate.thread = self._thread
         self._thread.submit(partial(self._context.run, self._run_in_thread))
         cancelled = await self.wait_until_ended()
-        # After an error, the thread may have a broken connection, which would fail all later items.
-        if self._has_item and cancelled is None and not self._has_failed:
-            self._pool.put_back(self._thread)
-        else:
+        if not (self._has_item and self.ended.is_set()):
             self._thread.close()
+        elif cancelled is None and not self._has_failed:
+            self._pool.put_back(self._thread)
+        else:  # the thread may have a broken connection, which would fail all later items
+            self._pool.replace(self._thread, thread_name)
+        try:
+            return self._outcome(cancelled)
+        finally:
+            self._error = None  # its traceback refers to this object, and keeps the function's variables
+
+    def _outcome(self, cancelled: trio.Cancelled | None) -> Any:
         # An error that the function raised by itself takes precedence over the cancellation. So does the
         # result of a job or an item that ran to completion, so that the recipe can record it.
-        own_error = None if self._was_stopped_by(self._error) else self._error
+        has_own_error = self._error is not None and not self._was_stopped_by(self._error)
         cut_short = self._period.may_be_incomplete or self._interrupted or self._error is not None
         is_completed_job = (in_job.get() or self._has_item) and self.ended.is_set() and not cut_short
-        if cancelled is not None and own_error is None and not is_completed_job:
+        if cancelled is not None and not has_own_error and not is_completed_job:
             raise cancelled
         if self._error is not None:
             raise self._error
@@ -245,9 +253,14 @@ class ThreadCallback(AwaitedCallback):
     # -- in the function's thread ---------------------------------------------------------------------
 
     def _run_in_thread(self) -> bool:
-        """Call the function, and return whether its thread may get another call."""
+        """Call the function, and return whether its thread waits for another call or for `close`.
+
+        Other threads keep their connections open: a forked child shares them with its parent, and the result
+        that a recipe such as `Election.run` returns may be a cursor.
+        """
         thread_state.callback = self
         try:
+            self._thread.cache_backends.move_to_context()
             self.on_start(self._args, threading.current_thread())
             self._result = self._fn(*self._args)
             # Nothing would await a coroutine, and the job would count as done. `Queue.run` checks for itself.
@@ -256,8 +269,11 @@ class ThreadCallback(AwaitedCallback):
                 raise not_synchronous(self._fn, "coord.blocking")
         except BaseException as error:
             self._error = error
+        is_worker = (self._has_item or self._job_run is not None) and not self._portal.is_forked
+        if is_worker:
+            self._thread.cache_backends.take_from_context()
         self.notify_ended()
-        return self._has_item and not self._portal.is_forked
+        return is_worker
 
 
 class _ThreadState(threading.local):

@@ -1,7 +1,8 @@
 """The threads in which the callbacks of `coord.blocking` run.
 
 A thread normally ends with its call. `Queue.run` reuses its threads, because libraries keep a database
-connection for each thread, which only the garbage collector would close.
+connection for each thread, which only the garbage collector would close. After a failure, a new thread takes
+the place of the old one, and inherits only its Django cache backends.
 """
 
 from __future__ import annotations
@@ -9,9 +10,11 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from queue import SimpleQueue
 
 from coord.bridge.calls import current_call
+from coord.bridge.django_state import CacheBackends, close_database_connections
 
 
 class CallbackThread(threading.Thread):
@@ -20,18 +23,25 @@ class CallbackThread(threading.Thread):
     def __init__(self, name: str) -> None:
         super().__init__(name=name, daemon=True)
         self._jobs = SimpleQueue[Callable[[], bool]]()
+        self.cache_backends = CacheBackends()
 
     def submit(self, job: Callable[[], bool]) -> None:
         self._jobs.put(job)
 
     def close(self) -> None:
-        """Let the thread end after its current job."""
-        self._jobs.put(lambda: False)
+        """Let the thread close its Django connections and end, after its current job. This does not wait."""
+        self._jobs.put(partial(_close_connections, self.cache_backends))
 
     def run(self) -> None:
         with suppress(BaseException):  # a job catches its errors, but a second Ctrl-C can arrive after it
             while self._jobs.get()():
                 pass
+
+
+def _close_connections(cache_backends: CacheBackends) -> bool:
+    close_database_connections()
+    cache_backends.close()
+    return False
 
 
 class ThreadPool:
@@ -42,11 +52,18 @@ class ThreadPool:
         self._has_end = False
 
     def take(self, name: str) -> CallbackThread:
-        if self._idle:
-            return self._idle.pop()
-        thread = CallbackThread(name)
-        thread.start()
+        thread = self._idle.pop() if self._idle else CallbackThread(name)
+        if thread.ident is None:
+            thread.start()
         return thread
+
+    def replace(self, thread: CallbackThread, name: str) -> None:
+        """Close `thread`, whose job has ended, and keep a successor, which `take` starts."""
+        successor = CallbackThread(name)
+        successor.cache_backends = thread.cache_backends
+        thread.cache_backends = CacheBackends()
+        thread.close()
+        self.put_back(successor)
 
     def put_back(self, thread: CallbackThread) -> None:
         """Keep `thread` until the current call of the bridge, such as `Queue.run`, has ended."""

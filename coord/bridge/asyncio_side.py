@@ -404,13 +404,26 @@ class _AsyncioCallback(AwaitedCallback):
         self._has_item = grant_of_item(args) is not None
         self._was_cut = False  # whether the task was still running when it was cancelled
         self._exit: SystemExit | None = None
+        self._error: Exception | None = None
+        self._is_abandoned = False  # whether trio has stopped waiting for the task
 
     async def run(self) -> Any:
         if not self._mailbox.put(self._start):
             raise RuntimeError(f"{self._fn!r} cannot run: its event loop is closed")
         cancelled = await self.wait_until_ended()
         if cancelled is not None and (self._task is None or not self._task.done()):
+            self._is_abandoned = True
             raise cancelled  # the loop is closed, or the process is exiting
+        try:
+            return self._outcome(cancelled)
+        finally:
+            # Their tracebacks refer to this object, and keep the function's variables.
+            self._error = None
+            self._exit = None
+
+    def _outcome(self, cancelled: BaseException | None) -> Any:
+        if self._error is not None:
+            raise self._error
         assert self._task is not None
         if cancelled is not None and (self._task.cancelled() or isinstance(self._task.exception(), Stopped)):
             raise cancelled
@@ -446,7 +459,11 @@ class _AsyncioCallback(AwaitedCallback):
             if not (self._has_item and is_deliberate_exit(system_exit)):
                 raise
             self._exit = system_exit  # it is the item's outcome, but would end the event loop
-            return None
+        except Exception as error:
+            if self._is_abandoned:
+                raise  # so that asyncio logs it
+            self._error = error  # a task would keep it, and the function's variables may refer to the task
+        return None
 
     def _cancel(self) -> None:
         assert self._task is not None

@@ -153,6 +153,7 @@ class Block(Generic[T]):
                 error = await self._wait_for_body(value)
             handled = await _exit_manager(manager, error)
         finally:
+            self._error = None  # only the garbage collector frees this object
             del self._portal.blocks[self]
             self.caller.has_ended = True
             self.ended.set()

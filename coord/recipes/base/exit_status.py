@@ -56,6 +56,10 @@ def is_deliberate_exit(error: BaseException | None) -> TypeGuard[SystemExit]:
     return not (_comes_from_signal(error.__traceback__) or _replaces_interruption(error))
 
 
+def is_from_signal_handler(error: BaseException) -> bool:
+    return _comes_from_signal(error.__traceback__)
+
+
 def _replaces_interruption(error: SystemExit) -> bool:
     """Whether the job has caught the exit of a signal handler, and has then exited again."""
     caught = error.__context__
@@ -119,10 +123,12 @@ def _comes_from_signal(trace: TracebackType | None) -> bool:
         code = trace.tb_frame.f_code
         if code in _handlers and _may_change_parameters(code):
             return True
-        for value in trace.tb_frame.f_locals.values():
+        # The first frame has caught the exit. Before Python 3.13, `f_locals` would keep the exit in a cycle.
+        values: Iterable[object] = () if interrupted is None else trace.tb_frame.f_locals.values()
+        for value in values:
             # the handler may be declared with `*args`
             arguments = value if isinstance(value, tuple) else (value,)
-            if interrupted is not None and any(argument is interrupted for argument in arguments):
+            if any(argument is interrupted for argument in arguments):
                 return True
         interrupted, trace = trace.tb_frame, trace.tb_next
     return False

@@ -95,6 +95,7 @@ class Grant:
         self._deletion_watches: list[DeletionWatch] = []
         self._give_up_reason = ""
         self._hold_limit: HoldLimit | None = None
+        self._on_loss: Callable[[], None] | None = None  # is called after the loss was logged
         self.stop_request: Final = StopRequest()
         self.unbound = False
         """Whether a thread acquired the grant outside a ``with`` block, so another thread may release it."""
@@ -250,6 +251,8 @@ class Grant:
         if reason := self._loss_reason:
             where = f"znode {self.path}, session {in_hex(self.session_id)}"
             logger.warning("%s lost: %s (%s)", self._what, reason, where)
+            if self._on_loss is not None:
+                self._on_loss()
 
 
 async def confirmed_guard(client: Client, policy: Loss) -> AbstractContextManager[Guard]:

@@ -13,8 +13,9 @@ releases only a znode that contains this id.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Final
 from uuid import uuid4
 
@@ -91,6 +92,23 @@ async def release_znode(
     for path in paths:
         client.janitor.delete(path, mark=own_znode.attempt_id)
     return None
+
+
+async def release_through(
+    client: Client, own_znode: OwnZnode, delete: Callable[[bool], Awaitable[None]]
+) -> None:
+    """Like `release_znode`, for a recipe that can make the delete conditional. The argument of `delete` says
+    whether its reads must be linearizable, because an earlier attempt may have been applied."""
+    if client.session.id != own_znode.session_id:
+        return
+    if client.session.is_responsive():
+        with trio.move_on_after(RELEASE_SECONDS, shield=True) as wait, suppress(CoordError):
+            with suppress(NoNode, NoAuth):
+                await delete(False)
+            return
+        if wait.cancelled_caught:
+            client.session.note_silence()
+    client.janitor.defer(own_znode.path, partial(delete, True))
 
 
 async def _has_attempt_id(client: Client, own_znode: OwnZnode, attempt_id: bytes) -> bool:

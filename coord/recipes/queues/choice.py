@@ -8,6 +8,7 @@
   it takes turns with the *fresh* items of its priority, which are all the others (`RetryScheduler`).
 - Failing items stay at the front of the queue. If there are many, the consumer does not list them again for
   each item, but continues with the entries that it remembers.
+- An entry that the consumer *skips* for a while is treated like a failing item.
 - While a retry is due, the search for a fresh item is limited by a budget, to which each retry adds.
 
 docs/design/recipes.md gives the reasons.
@@ -124,8 +125,8 @@ class ItemChooser:
     def _start_over(self) -> None:
         self._index = EntryIndex(self._is_failing)
         self._entries = self._index.entries
-        self._changes = -inf  # the number of creates and deletes at the latest listing
-        self._creates = -1
+        self._listed_zxid = -inf  # that of the last create or delete before the latest listing
+        self._creates = -1  # the number of creates at that listing, modulo 2**31
         self._horizon = ""  # every entry up to this one is known
         self._is_complete = False  # whether every entry is known
         self._children = 0
@@ -160,6 +161,11 @@ class ItemChooser:
     def must_set_aside(self, name: str) -> bool:
         """Whether the item has no tries left, and is to be moved to the dead letters now."""
         return name in self._entries and self._is_exhausted(self._entries[name])
+
+    @property
+    def skipped(self) -> Collection[str]:
+        """The entries that were skipped, and that no read has shown since."""
+        return self._index.skipped
 
     def uncounted_tries(self, name: str) -> int:
         return self._entries[name].uncounted_tries if name in self._entries else 0
@@ -256,9 +262,12 @@ class ItemChooser:
         }
         self._start_over()
 
-    def note_listing(self, names: Sequence[str], *, children: int, changes: int, locks: int) -> None:
-        """Record the first `names` of the parent's `children`. `changes` counts their creates and deletes."""
-        if changes < self._changes:
+    def note_listing(
+        self, names: Sequence[str], *, children: int, changes: int, zxid: int, locks: int
+    ) -> None:
+        """Record the first `names` of the parent's `children`. `changes` counts their creates and deletes in
+        32 bits, and `zxid` is that of the last one."""
+        if zxid < self._listed_zxid:
             return  # another task has already passed on a later listing
         entries = unclaimed_entries(names, ())
         is_complete = len(names) >= children
@@ -267,13 +276,13 @@ class ItemChooser:
             known = known[: bisect_right(known, max(names))]
         self._index.forget(set(known).difference(entries))
         self._index.add([name for name in entries if name not in self._entries])
-        creates = (changes + children) // 2
+        creates = (changes + children) // 2 % 2**31
         if creates != self._creates:
             self._horizon = ""
             self._is_complete = False
         self._horizon = max([self._horizon, *entries[-1:]])
         self._is_complete |= is_complete
-        self._changes = changes
+        self._listed_zxid = zxid
         self._creates = creates
         self._children = children
         self._others = locks + len(names) - len(entries)
@@ -296,6 +305,7 @@ class ItemChooser:
             entry.is_set_aside_refused = False
         entry.stored_tries = state.tries
         entry.due = due
+        entry.skipped_until = -inf
         self._index.file(entry, now)
 
     def note_choice(self, name: str, state: EntryState, now: float) -> bool:
@@ -357,6 +367,23 @@ class ItemChooser:
             entry.due = now + retry_delay(entry.tries, self._longest_delay)
             self._index.file(entry, now)
 
+    def note_unreadable(self, name: str, until: float, now: float) -> None:
+        """Skip an entry that may not be read. So may the next ones, which are therefore read in batches."""
+        if (entry := self._entries.get(name)) is None:
+            return
+        self._is_surprised = True
+        if entry.read_in == self._round:
+            self._round += 1
+        entry.read_in = self._round
+        self.skip(name, until, now)
+
+    def skip(self, name: str, until: float, now: float) -> None:
+        """Do not offer the entry before the time `until`. A time of -inf ends the skip."""
+        if (entry := self._entries.get(name)) is not None:
+            self._index.unfile(entry)
+            entry.skipped_until = until
+            self._index.file(entry, now)
+
     # -- the state --------------------------------------------------------------------------------------
 
     def _is_exhausted(self, entry: Entry) -> bool:
@@ -364,6 +391,8 @@ class ItemChooser:
 
     def _is_failing(self, entry: Entry) -> bool:
         """An exhausted item counts as fresh, so that it is moved without a delay."""
+        if entry.skipped_until > -inf:
+            return True
         return retry_delay(entry.tries, self._longest_delay) > 0 and not self._is_exhausted(entry)
 
     def _scheduler(self, rank: str) -> RetryScheduler:

@@ -4,13 +4,14 @@
   overtaken. Competing consumers choose at random among the first items of the same priority.
 - A waiting consumer watches the entries and the locks, and lists both again after any change or a new
   session. If many consumers are idle, only a few of them watch (`_IdleConsumer`).
+- `Queue.run` skips an entry that it may not read, or whose function still hangs (`queues.hung_items`).
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import closing, suppress
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -45,7 +46,8 @@ from coord.recipes.queues.choice import Take, Wait
 from coord.recipes.queues.dead_letters import DeadLetters, tries_of
 from coord.recipes.queues.delays import DelayedItems
 from coord.recipes.queues.front import QueueFront
-from coord.recipes.queues.item import LOCK_VERSION, ItemClaim
+from coord.recipes.queues.hung_items import RunningCalls
+from coord.recipes.queues.item import LOCK_VERSION, ItemClaim, delete_lock
 from coord.recipes.queues.layout import (
     QueueLayout,
     child_path,
@@ -55,6 +57,8 @@ CLAIM_SECONDS: Final = 1.0
 """How long after its timeout `take` may still finish the requests that claim an item, or refund it."""
 LAYOUT_SECONDS: Final = 1.0
 """A busy queue looks for items of the other layout this often."""
+HUNG_SKIP_SECONDS: Final = 5.0
+"""How often `Queue.run` checks whether a hung item has used its tries, or can be retried."""
 IDLE_QUEUES: Final = 2
 
 
@@ -76,12 +80,16 @@ class Claimer:
     dead_letters: DeadLetters
     check_layout: Callable[[Watch | None], Awaitable[None]]
     make_parents: Callable[[], Awaitable[None]]
+    run_calls: RunningCalls | None
+    """The calls of the `Queue.run` for which the item is claimed. None for a plain `take`."""
 
     async def claim_next(self, deadline: float, *, wait: bool, may_ignore_backoff: bool = False) -> ItemClaim:
         """Wait for an item and claim it. The wait continues across reconnects and new sessions."""
         taken, idle_path = self.layout.taken, self.layout.idle_queues
         if taken is None or idle_path is None:
             raise ValueError(f"lock_path is required to take items from the queue {self.path}")
+        if self.run_calls is None:
+            self.front.end_skips()
         long_wait = LongWait(f"an item in the queue {self.path}", expected=True)
         with closing(_IdleConsumer(self.zk, idle_path, self.acl)) as consumer:
             while True:
@@ -96,11 +104,20 @@ class Claimer:
                         ready, ignore_delay = await self._available_now(taken, may_ignore_backoff)
                     if len(ready) > 1:
                         consumer.close()  # there is more work, so let the next idle consumer watch
-                    with self.front.choose(ready) as name:
+                    with self.front.choose(ready) as name, self._skipping_unreadable(name):
                         claim = await self._read_and_claim(name, taken, deadline, ignore_delay=ignore_delay)
                         if claim is not None:
                             self.front.note_claim(name)
                             return claim
+
+    @contextmanager
+    def _skipping_unreadable(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except NoAuth as error:
+            if self.run_calls is None or error.path != child_path(self.layout.entries, name):
+                raise
+            self.front.skip_unreadable(name)
 
     async def _read_and_claim(
         self, name: str, taken: str, deadline: float, *, ignore_delay: bool
@@ -119,7 +136,7 @@ class Claimer:
         return claim
 
     async def _should_skip(self, name: str, raw: bytes, stat: Stat, *, ignore_delay: bool) -> bool:
-        """Whether to skip this item because it is not its turn, or it has no tries left and is set aside."""
+        """Whether to skip this item because it is not its turn, it still hangs, or it is set aside."""
         is_its_turn = self.front.note_entry(name, stat)
         tries = tries_of(stat) + self.front.uncounted_tries(name)
         if self.front.must_set_aside(name):
@@ -127,6 +144,9 @@ class Claimer:
                 return True
             self.front.note_refused_set_aside(name)
             is_its_turn = False
+        if self.run_calls is not None and not self.run_calls.admits(name, identity_of(stat)):
+            self.front.skip(name, HUNG_SKIP_SECONDS)
+            return True
         return not (is_its_turn or ignore_delay)
 
     async def _wait_for_items(
@@ -135,10 +155,12 @@ class Claimer:
         """Wait until there are items to take; returns their names. Raises `trio.TooSlowError`."""
         while True:
             with self.zk.watch() as watch:
-                should_watch = consumer.should_watch
+                should_watch = consumer.should_watch or self.front.has_skips
                 found = await self._find_next(taken, watch if should_watch else None)
                 if isinstance(found, Take):
                     return found.names
+                if self.front.has_skips:
+                    consumer.close()  # the consumers behind it may be able to take the skipped items
                 if should_watch:
                     due = min(found.due, await self.delayed.move_due(force=True))  # after the watch is set
                     if due == -math.inf:  # items were moved
@@ -176,7 +198,7 @@ class Claimer:
         while True:
             await self.delayed.move_due()
             try:
-                return await self.front.read(taken, watch)
+                return await self.front.read(taken, watch, skips_unreadable=self.run_calls is not None)
             except NoNode:
                 await self.make_parents()
 
@@ -238,7 +260,7 @@ class Claimer:
         method waits for the janitor briefly, and not beyond the time `wait_until`."""
 
         async def undo() -> None:
-            if await self._find_lock(path, attempt_id):
+            if lock := await self._find_lock(path, attempt_id):
                 entry = child_path(self.layout.entries, name)
                 try:
                     async with self.zk.transaction() as transaction:
@@ -247,7 +269,7 @@ class Claimer:
                         transaction.create(child_path(entry, "refund"))  # see `tries_of`
                         transaction.delete(child_path(entry, "refund"))
                 except RequestFailed:
-                    self.zk.janitor.delete(path, mark=attempt_id)
+                    await delete_lock(self.zk, lock, entry, version + 1, True)
 
         self.zk.janitor.defer(path, undo)
         if self.zk.session.is_responsive():  # the program may close its client next

@@ -25,11 +25,16 @@ class Entry:
     uncounted_tries: int = 0  # this consumer's failures that it could not store
     due: float = -inf
     is_set_aside_refused: bool = False  # whether that has happened since its last try began
+    skipped_until: float = -inf  # finite from a skip until the next successful read
     read_in: int = -1  # the chooser's `_round` at the last read
 
     @property
     def tries(self) -> int:
         return self.stored_tries + self.uncounted_tries
+
+    @property
+    def ready_at(self) -> float:
+        return max(self.due, self.skipped_until)
 
 
 class EntryIndex:
@@ -51,6 +56,8 @@ class EntryIndex:
         """The rank, due time and name of each other failing entry."""
         self.ready: Final[list[str]] = []
         """The entries that are not in backoff: those of `fresh` and the retries."""
+        self.skipped: Final[set[str]] = set()
+        """The entries with a `skipped_until`, all of which are failing."""
         self._is_failing = is_failing
 
     @property
@@ -75,21 +82,24 @@ class EntryIndex:
         _remove(self.names, names)
 
     def file(self, entry: Entry, now: float) -> None:
+        if entry.skipped_until > -inf:
+            self.skipped.add(entry.name)
         if not self._is_failing(entry):
             insort(self.fresh, entry.name)
             insort(self.ready, entry.name)
-        elif entry.due > now:
-            insort(self.in_backoff, (entry.due, entry.name))
+        elif entry.ready_at > now:
+            insort(self.in_backoff, (entry.ready_at, entry.name))
         else:
-            insort(self._retries, (entry.rank, entry.due, entry.name))
+            insort(self._retries, (entry.rank, entry.ready_at, entry.name))
             insort(self.ready, entry.name)
 
     def unfile(self, *entries: Entry) -> None:
         names = [entry.name for entry in entries]
+        self.skipped.difference_update(names)
         _remove(self.fresh, names)
         _remove(self.ready, names)
-        _remove(self.in_backoff, [(entry.due, entry.name) for entry in entries])
-        _remove(self._retries, [(entry.rank, entry.due, entry.name) for entry in entries])
+        _remove(self.in_backoff, [(entry.ready_at, entry.name) for entry in entries])
+        _remove(self._retries, [(entry.rank, entry.ready_at, entry.name) for entry in entries])
 
     def end_backoffs(self, now: float) -> None:
         """Turn the entries that have become due into retries."""

@@ -19,9 +19,10 @@ from typing import Final
 
 import trio
 
-from coord import Client, GetChildren, GetData, NoNode, Stat, Watch
+from coord import Client, GetChildren, GetData, NoAuth, NoNode, Stat, Watch
 from coord.client.compound_operations import first_children, read_many
 from coord.client.versions import identity_of
+from coord.internal.urgent_warning import warn
 from coord.recipes.queues.backoff import NextItem
 from coord.recipes.queues.choice import (
     FIRST_BUDGET,
@@ -50,6 +51,8 @@ RACE_SECONDS: Final = 1.0
 """How long a lost race affects the choice."""
 BATCH_BYTES: Final = 512 * 1024
 """The size of a batch if its entries are as large as the largest one of the previous read."""
+UNREADABLE_SECONDS: Final = 60.0
+"""How long `Queue.run` skips an entry that it may not read."""
 
 _OWN_CHANGES: Final = 2  # a consumer creates and deletes one lock between two listings
 
@@ -57,8 +60,9 @@ _OWN_CHANGES: Final = 2  # a consumer creates and deletes one lock between two l
 class QueueFront:
     """What one `Queue` object knows about the first of the `entries` and about its competitors."""
 
-    def __init__(self, zk: Client, entries: str, tries: int | None, longest_delay: float) -> None:
+    def __init__(self, zk: Client, path: str, entries: str, tries: int | None, longest_delay: float) -> None:
         self._zk = zk
+        self._path = path
         self._entries = entries
         first_turn = random.choice([NextItem.FRESH, NextItem.OVERDUE])
         first_budget = FIRST_BUDGET / (1 - random.random())  # above n times the minimum with probability 1/n
@@ -72,8 +76,10 @@ class QueueFront:
         self._lock_changes = 0  # the last cversion of the parent of the locks
         self._has_competitors = False
         self._has_missed = False  # whether an entry has turned out to be gone since the last claim
+        self._batch_ended: trio.Event | None = None  # set while one of our tasks reads a batch
+        self._quiet_until = -math.inf  # the earliest time for the next warning about an unreadable entry
 
-    async def read(self, taken: str, watch: Watch | None = None) -> Take | Wait:
+    async def read(self, taken: str, watch: Watch | None, *, skips_unreadable: bool) -> Take | Wait:
         """Find the next entries that have no lock in `taken`. `watch` fires when there may be others. Raises
         `NoNode` if a parent is missing."""
         if trio.current_time() > self._race_lost_at + RACE_SECONDS:
@@ -84,8 +90,10 @@ class QueueFront:
             match self._chooser.next_step(attempt, self._wanted + 1, trio.current_time()):
                 case ListMore(count):
                     attempt = await self._list(count, taken, watch)
+                case Read() if self._batch_ended is not None:  # that batch probably has the same entries
+                    await self._batch_ended.wait()
                 case Read(names):
-                    await self._read_batch(names)
+                    await self._read_batch(names, skips_unreadable)
                 case Confirm(names):
                     await self._confirm(names)
                     attempt.confirmed.update(names)
@@ -112,13 +120,21 @@ class QueueFront:
         if self._origin != origin:
             self._chooser.note_new_origin()
         self._origin = origin
-        self._chooser.note_listing(names, children=stat.num_children, changes=stat.cversion, locks=len(locks))
+        self._chooser.note_listing(
+            names, children=stat.num_children, changes=stat.cversion, zxid=stat.pzxid, locks=len(locks)
+        )
         expects_deletions = self._has_competitors or self._has_missed
         return Attempt(count, max(names, default=""), frozenset(locks), expects_deletions)
 
-    async def _read_batch(self, names: list[str]) -> None:
+    async def _read_batch(self, names: list[str], skips_unreadable: bool) -> None:
         batch = names[: max(1, BATCH_BYTES // max(1, self._entry_bytes))]
-        results = await read_many(self._zk, [GetData(child_path(self._entries, name)) for name in batch])
+        reads = [GetData(child_path(self._entries, name)) for name in batch]
+        self._batch_ended = trio.Event()
+        try:
+            results = await read_many(self._zk, reads)
+        finally:
+            self._batch_ended.set()
+            self._batch_ended = None
         self._entry_bytes = 0
         for name, result in zip(batch, results, strict=True):
             if isinstance(result, tuple):
@@ -126,6 +142,8 @@ class QueueFront:
                 self._chooser.note_read(name, self._state_of(result[1]), trio.current_time())
             elif isinstance(result, NoNode):
                 self.note_gone(name)
+            elif skips_unreadable and isinstance(result, NoAuth):
+                self.skip_unreadable(name)
             else:
                 self._chooser.note_read(name, None, trio.current_time())
 
@@ -161,6 +179,29 @@ class QueueFront:
     def note_refused_set_aside(self, name: str) -> None:
         self._chooser.note_refused_set_aside(name, trio.current_time())
 
+    @property
+    def has_skips(self) -> bool:
+        return bool(self._chooser.skipped)
+
+    def skip(self, name: str, seconds: float) -> None:
+        now = trio.current_time()
+        self._chooser.skip(name, now + seconds, now)
+
+    def skip_unreadable(self, name: str) -> None:
+        now = trio.current_time()
+        self._chooser.note_unreadable(name, now + UNREADABLE_SECONDS, now)
+        if now >= self._quiet_until:
+            self._quiet_until = now + UNREADABLE_SECONDS
+            text = (
+                "skipping item %s of %s for a minute, because this client may not read it: give the workers "
+                "access to the item, or remove it"
+            )
+            warn(logger, text, name, self._path)
+
+    def end_skips(self) -> None:
+        for name in list(self._chooser.skipped):
+            self.skip(name, -math.inf)
+
     def note_gone(self, name: str) -> None:
         self._has_missed = True
         self._chooser.note_gone([name])
@@ -179,6 +220,8 @@ class QueueFront:
                 "permission to write to the queue's items, or make the item smaller",
                 child_path(self._entries, claim.name),
             )
+        if claim.name in self._chooser.skipped:  # its function no longer hangs
+            self.skip(claim.name, -math.inf)
         now = trio.current_time()
         self._chooser.note_failure(claim.name, claim.identity, claim.tries, now, is_counted=claim.is_counted)
 

@@ -16,7 +16,9 @@ data is an attempt id that only this consumer knows.
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 from coord import BadVersion, Client, NoAuth, NoNode, RequestFailed, SessionExpired, Stat, Transaction
@@ -26,6 +28,7 @@ from coord.internal.retry import Retry, idempotent
 from coord.recipes.base.fence import CollectedWrites, Write
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.own_znode import OwnZnode
+from coord.recipes.base.release import release_through, release_znode
 from coord.recipes.errors import BadEntry, OutcomeUnknown
 from coord.recipes.queues.dead_letters import DeadLetters
 from coord.recipes.queues.layout import QueueLayout, child_path
@@ -48,7 +51,7 @@ class ItemClaim(NamedTuple):
     tries: int
     version: int
     """The entry's version before this consumer took the item."""
-    identity: object
+    identity: Hashable
     """Tells the entry from another one of the same name."""
     is_counted: bool
     """Whether the claim has stored its try, and so raised the entry's version."""
@@ -82,6 +85,39 @@ class _Fence:
 def _has_failed(error: RequestFailed, operations: slice) -> bool:
     """Whether one of these operations has failed the transaction. The others are marked as rolled back."""
     return any(isinstance(result, (NoNode, BadVersion)) for result in error.results[operations])
+
+
+async def delete_lock(
+    zk: Client, lock: OwnZnode, entry: str, entry_version: int | None, linearizable: bool
+) -> None:
+    """Delete `lock` if it is still ours, provided that no counted claim of its `entry` has followed the read.
+    `entry_version` is the version that the entry probably has. Raises `NoNode` if the lock is gone."""
+    assert lock.attempt_id is not None
+    while True:
+        data, stat = await zk.get(lock.path, linearizable=linearizable)
+        if lock.attempt_id not in data or zk.session.id != lock.session_id:
+            return
+        transaction = zk.transaction()
+        transaction.delete(lock.path, version=stat.version)
+        if entry_version is not None:
+            transaction.check(entry, entry_version)
+        try:
+            await transaction.commit()
+            return
+        except BadVersion:
+            count_conflict(entry)
+            entry_version = await _version_if_readable(zk, entry)  # it precedes the next read of the lock
+        except (NoNode, NoAuth) as error:
+            if error.path != entry:
+                raise
+            entry_version = None
+
+
+async def _version_if_readable(zk: Client, entry: str) -> int | None:
+    with suppress(NoAuth):
+        stat = await zk.exists(entry)
+        return None if stat is None else stat.version
+    return None
 
 
 class _ItemTransaction(CollectedWrites):
@@ -319,6 +355,11 @@ class Item:
                 await self._dead_letters.create_parent()
         self._dead_letters.log_set_aside(self.name, self.tries)
 
-    @property
-    def _has_lock(self) -> bool:
-        return all(consumption.leaves_lock for consumption in self._consumptions)
+    async def _release(self) -> None:
+        """Delete the item's lock znode, unless its consumption has done so."""
+        fence = self._fence
+        if not self.consumed:
+            delete = partial(delete_lock, self._zk, fence.lock, fence.entry, fence.entry_version)
+            await release_through(self._zk, fence.lock, delete)
+        elif all(consumption.leaves_lock for consumption in self._consumptions):
+            await release_znode(self._zk, fence.lock)  # without an entry, there is no later claim

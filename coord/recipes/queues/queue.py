@@ -56,6 +56,7 @@ from coord import (
 )
 from coord.client.compound_operations import first_children, read_or_watch
 from coord.internal.backoff import count_conflict
+from coord.internal.callbacks import NotStarted
 from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import idempotent
 from coord.internal.values import Duration, seconds_of
@@ -66,7 +67,7 @@ from coord.recipes.base.fence import CollectedWrites
 from coord.recipes.base.grant import hold_grant
 from coord.recipes.base.hold_limit import check_hold_limit
 from coord.recipes.base.reentrancy import Caller, current_owner
-from coord.recipes.base.release import RELEASE_SECONDS, release_znode
+from coord.recipes.base.release import RELEASE_SECONDS
 from coord.recipes.base.stopping import admit_work, checked_grace, working_on_item
 from coord.recipes.base.timeouts import WaitLimit
 from coord.recipes.errors import ItemLost
@@ -137,7 +138,7 @@ class Queue:
     def _reset_times(self, clock: trio.abc.Clock | None) -> None:
         """Create the state that depends on trio's clock. With a `LazyClient`, a queue outlives a trio run."""
         self._clock = clock
-        self._front = QueueFront(self._zk, self._layout.entries, self._tries, self._longest_delay)
+        self._front = QueueFront(self._zk, self.path, self._layout.entries, self._tries, self._longest_delay)
         self._delayed = DelayedItems(self._zk, self._layout, self._acl)
         self._layout_checked = -math.inf
 
@@ -339,11 +340,13 @@ class Queue:
 
         A return consumes the item, unless `fn` has consumed it or set it aside. An `Exception` counts as a
         try, and is logged. `sys.exit` in `fn` is a return if its status is 0, and a failure otherwise. This
-        method continues after a failure, after a lost item and through outages. It raises if it cannot take
-        or consume items at all, for example `LayoutConflict`, `NoAuth` or `ClientClosed`.
+        method continues after a failure, after a lost item and through outages, and skips items that it may
+        not read. It raises errors that a retry cannot fix, such as `LayoutConflict`, `NoAuth` or
+        `ClientClosed`, once the other calls of `fn` have finished.
 
         `grace` is the number of seconds in which `fn` may finish its item after `stop`, by default without a
         limit. Cancelling this call cancels `fn` at once. `hold_at_most` applies to each item, as in `take`.
+        An item for which `fn` hangs occupies at most two tasks, and is retried only if that leaves another.
 
         Inside the function of `Election.run` or `Partitioner.run`, a request to stop that function also stops
         this call, which then has to end within the function's grace period.
@@ -351,7 +354,8 @@ class Queue:
         check_hold_limit(seconds_of(hold_at_most))
         seconds = checked_grace(grace)
         take = partial(self.take, hold_at_most=hold_at_most)
-        workers = Workers(self.path, take, fn, concurrency, math.inf if seconds is None else seconds)
+        grace_seconds = math.inf if seconds is None else seconds
+        workers = Workers(self.path, self._layout.entries, take, fn, concurrency, grace_seconds)
         if self._is_stopped:
             await trio.lowlevel.checkpoint()
             return
@@ -415,8 +419,7 @@ class Queue:
                 self._front.note_consumed(claim)
             else:
                 self._front.note_failure(claim)
-            if item._has_lock:
-                await release_znode(self._zk, claim.lock)
+            await item._release()
 
         async with hold_grant(
             self._zk,
@@ -436,6 +439,9 @@ class Queue:
                 try:
                     with delayed_exit:
                         yield item
+                except NotStarted:
+                    item = None  # so that the claim is refunded
+                    raise
                 except Exception:
                     await self._dead_letter_if_exhausted(item)
                     raise
@@ -455,6 +461,7 @@ class Queue:
             self._dead_letters,
             self._check_layout,
             self._make_parents,
+            next((workers.calls for workers in self._runs if workers.is_taking), None),
         )
 
     @property

@@ -3,7 +3,8 @@
 - Each *slot* is a task that repeats `Queue.take` without a timeout, inside its own `GracefulScope`. A request
   to stop cancels an idle slot at once, and gives a busy one its grace period.
 - When the function has returned, its item is consumed despite a cancellation, so that nobody repeats it.
-- If one slot cannot take items at all, the others finish their items, and `run` then raises the error.
+- If one slot cannot take items at all, the others finish their items, and `run` then raises the error. The
+  same applies to a *panic*: a `BaseException` of the function that is not a request to end it.
 
 docs/design/stop_requests.md gives the reasons for the rules.
 """
@@ -23,13 +24,19 @@ import trio
 
 from coord import CoordError, NoAuth, errors
 from coord.internal.backoff import ConflictBackoff
-from coord.internal.callbacks import AsyncFunction
-from coord.internal.tasks import background_task, unwrap_group
+from coord.internal.callbacks import AsyncFunction, NotStarted
+from coord.internal.tasks import background_task, leaf_exceptions, unwrap_group
 from coord.internal.urgent_warning import warn
 from coord.recipes.base.background_errors import log_delayed_error, serves_thread
-from coord.recipes.base.exit_status import RECORD_SECONDS, is_deliberate_exit, is_successful_exit
+from coord.recipes.base.exit_status import (
+    RECORD_SECONDS,
+    is_deliberate_exit,
+    is_from_signal_handler,
+    is_successful_exit,
+)
 from coord.recipes.base.stopping import GracefulScope, current_gate, running_queue
 from coord.recipes.errors import ItemLost
+from coord.recipes.queues.hung_items import RunningCalls
 from coord.recipes.queues.item import Item
 
 logger = logging.getLogger("recipes")
@@ -39,6 +46,8 @@ LOGGED_FAILURES: Final = 10
 QUIET_SECONDS: Final = 60.0
 FAILING_ITEMS_MAX: Final = 10_000
 """For how many items the failures are counted."""
+START_PAUSE_SECONDS: Final = 1.0
+"""How long a slot waits after its function could not be started."""
 
 _TEMPORARY_REFUSALS: Final = (
     errors.NotReadOnly,
@@ -62,11 +71,12 @@ class _Slot:
 
 
 class Workers:
-    """One call of `Queue.run` on the queue at `path`."""
+    """One call of `Queue.run` on the queue at `path`, whose items are below `entries`."""
 
     def __init__(
         self,
         path: str,
+        entries: str,
         take: Callable[[], AbstractAsyncContextManager[Item]],
         fn: Callable[[Item], Awaitable[object]],
         concurrency: int,
@@ -79,24 +89,40 @@ class Workers:
                 f"concurrency must be an integer of at least 1, got {concurrency!r} (queue {path})"
             )
         self._path = path
+        self._entries = entries
         self._take = take
         self._slots = [_Slot(GracefulScope(grace)) for _ in range(concurrency)]
+        self._slots_by_task: dict[trio.lowlevel.Task, _Slot] = {}
+        self.calls: Final = RunningCalls(path, concurrency)
         self._failures = _FailureLog(path)
         self._ending = trio.Event()
         self._is_refused = False  # whether the last claim has met a temporary refusal
+        self._quiet_until = -inf  # the earliest time for the next warning about a function that cannot start
         self._error: Exception | None = None
+        self._panic: BaseException | None = None
+
+    @property
+    def is_taking(self) -> bool:
+        """Whether the current task is one of the slots, and has no item."""
+        slot = self._slots_by_task.get(trio.lowlevel.current_task())
+        return slot is not None and slot.item is None
 
     async def run(self) -> None:
         failure: BaseException | None
         try:
             with running_queue() as outer_request:
                 supervise = partial(self._supervise, outer_request)
-                async with background_task(supervise), trio.open_nursery() as nursery:
+                async with (
+                    background_task(supervise),
+                    background_task(self.calls.report_hangs),
+                    trio.open_nursery() as nursery,
+                ):
                     for slot in self._slots:
                         nursery.start_soon(self._serve, slot)
-            failure = self._error
+            failure = self._error if self._panic is None else self._panic
         except BaseExceptionGroup as group:
-            failure = unwrap_group(group)
+            is_cancelled = all(isinstance(error, trio.Cancelled) for error in leaf_exceptions(group))
+            failure = self._panic if is_cancelled and self._panic is not None else unwrap_group(group)
         if failure is not None:
             raise failure  # outside the `except` clause, to preserve its exception chain
 
@@ -121,6 +147,7 @@ class Workers:
 
     async def _serve(self, slot: _Slot) -> None:
         current_gate.set(None)  # a `take` inside the function belongs to its piece of work
+        self._slots_by_task[trio.lowlevel.current_task()] = slot
         backoff = ConflictBackoff()
         with slot.scope:
             while True:
@@ -129,12 +156,30 @@ class Workers:
                     backoff = ConflictBackoff()
                 except _TEMPORARY_REFUSALS as refusal:
                     if not self._is_refused:
-                        warn(logger, "cannot take an item from %s, still trying: %r", self._path, refusal)
+                        self._log_refusal(refusal)
                     self._is_refused = True
                     await backoff.after_conflict()
+                except _NotAdmitted:
+                    pass  # the next attempt skips the item
+                except NotStarted as refusal:
+                    if trio.current_time() >= self._quiet_until:
+                        self._quiet_until = trio.current_time() + QUIET_SECONDS
+                        self._log_refusal(refusal)
+                    await trio.sleep(START_PAUSE_SECONDS)
                 except Exception as error:
                     self._end_with(error)
                     return
+                except BaseException as error:
+                    if not _is_panic(error):
+                        raise
+                    self._end_with_panic(error)
+                    return
+
+    def _log_refusal(self, refusal: Exception) -> None:
+        remedy = ""
+        if isinstance(refusal, errors.QuotaExceeded):
+            remedy = f"; a claim creates a lock znode, so set the quota only on {self._entries}"
+        warn(logger, "cannot take an item from %s, still trying: %r%s", self._path, refusal, remedy)
 
     async def _process_next(self, slot: _Slot) -> None:
         """Take one item and process it. Raises only errors that concern the whole queue."""
@@ -147,7 +192,7 @@ class Workers:
         except Exception as error:
             item = slot.item
             cannot_consume = isinstance(error, NoAuth) and slot.item_scope.shield
-            if cannot_consume or error is self._fn.refusal or isinstance(error, _WorkNotRun):
+            if cannot_consume or error is self._fn.refusal or isinstance(error, _WorkNotRun | NotStarted):
                 raise
             if item is not None:
                 self._failures.note(item, error)
@@ -157,10 +202,13 @@ class Workers:
             slot.item = None
 
     async def _call(self, slot: _Slot, item: Item) -> None:
+        if not self.calls.admits(item.name, item._claim.identity):  # another slot has begun a retry meanwhile
+            raise _NotAdmitted
         item._grant.stop_request.loop_ending = self._ending
         async with slot.scope.working(item._grant):
             try:
-                _check_result(await self._fn(item))
+                with self.calls.running(item):
+                    _check_result(await self._fn(item))
             except SystemExit as system_exit:
                 if not is_deliberate_exit(system_exit):
                     raise
@@ -175,6 +223,25 @@ class Workers:
         self.stop("the queue has failed")
         if any(slot.item is not None for slot in self._slots):
             log_delayed_error(error)
+
+    def _end_with_panic(self, panic: BaseException) -> None:
+        """Only the first panic is raised, so each one is logged unless it ends `run` at once."""
+        if self._panic is not None or any(slot.item is not None for slot in self._slots):
+            text = "a function of the queue %s has raised %r, so `run` ends when the others have finished"
+            warn(logger, text, self._path, panic, error=panic, level=logging.ERROR)
+        if self._panic is None:
+            self._panic = panic
+        self.stop("a function of the queue has failed")
+
+
+def _is_panic(error: BaseException) -> bool:
+    requests = trio.Cancelled | KeyboardInterrupt | SystemExit | GeneratorExit
+    leaves = leaf_exceptions(error)
+    return not any(isinstance(leaf, requests) or is_from_signal_handler(leaf) for leaf in leaves)
+
+
+class _NotAdmitted(NotStarted):
+    """The item that a slot has claimed would leave no slot for the other items."""
 
 
 def _check_parameters(fn: Callable[..., object]) -> None:

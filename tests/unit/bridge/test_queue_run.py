@@ -11,10 +11,12 @@ from contextvars import copy_context
 from functools import partial
 
 import pytest
+import trio
 
 from coord.blocking import ClientClosed, ItemLost, Queue, connect
 from coord.bridge.calls import INTERRUPT_GRACE_SECONDS
 from coord.recipes.base.exit_status import RECORD_SECONDS
+from coord.recipes.queues.workers import START_PAUSE_SECONDS
 from tests.support.threaded_service import GRACE, SIGNALS, for_each_request, for_each_signal
 from tests.support.waiting import wait_until
 from tests.unit.bridge.world import join
@@ -313,3 +315,50 @@ def test_a_request_does_not_reach_a_run_in_a_thread_that_the_function_has_starte
 
     assert service.run(serve) == "returned"
     assert service.queue.size() == 0
+
+
+@pytest.mark.slow
+def test_an_item_loses_no_try_while_no_thread_can_start(service, in_thread, monkeypatch, caplog):
+    queue = Queue(service.zk, "/queue", tries=1)
+    queue.put(b"1")
+    attempts = []
+    tries = []
+    start = threading.Thread.start
+
+    def start_unless_limited(thread):
+        if thread.name == "coord work" and len(attempts) < 5:
+            attempts.append(trio.current_time())
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    def work(item):
+        tries.append(item.tries)
+        queue.stop()
+
+    monkeypatch.setattr(threading.Thread, "start", start_unless_limited)
+    in_thread(partial(queue.run, work))
+    service.world.pass_time_until(lambda: tries or "dead letters" in caplog.text)
+    queue.stop()
+    assert tries == [1]
+    assert attempts[-1] - attempts[0] >= 4 * START_PAUSE_SECONDS
+    (warning,) = caplog.messages
+    assert "can't start new thread" in warning
+
+
+def test_a_panic_ends_run_after_the_other_threads_have_finished(service, caplog):
+    class Panic(BaseException):
+        pass
+
+    together = threading.Barrier(2)
+    service.queue.put_all([b"panic", b"healthy"])
+
+    def work(item):
+        together.wait()
+        if item.data == b"panic":
+            raise Panic
+        wait_until(lambda: "has raised Panic" in caplog.text)
+        service.zk.exists("/")
+
+    with pytest.raises(Panic):
+        service.queue.run(work, concurrency=2)
+    assert [item.data for item in service.queue.pending()] == [b"panic"]

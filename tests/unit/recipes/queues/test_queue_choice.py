@@ -78,7 +78,9 @@ class Model:
         names = self.names[:count]
         self.cost += len(names)
         changes = 2 * self.creates - len(self.names)
-        chooser.note_listing(names, children=len(self.names), changes=changes, locks=len(self.locks))
+        chooser.note_listing(
+            names, children=len(self.names), changes=changes, zxid=changes, locks=len(self.locks)
+        )
         return Attempt(count, max(names, default=""), set(self.locks), expects_deletions=True)
 
     def find(self, chooser):

@@ -16,6 +16,7 @@ from coord.testing import embedded_ensemble, embedded_server
 from coord.wire.records import Op
 from recipes import Queue
 from tests.support.faulty_relay import open_relay
+from tests.support.proxy import open_proxy
 from tests.support.recording import Recorder
 from tests.support.waiting import until
 
@@ -65,6 +66,7 @@ async def test_a_temporary_refusal_is_retried_slowly_with_one_warning(code, capl
         assert await queue.size() == 0
     (warning,) = caplog.messages
     assert "cannot take an item from /queue" in warning
+    assert ("quota only on /queue/entries" in warning) == (code is ErrorCode.QUOTA_EXCEEDED)
 
 
 @pytest.mark.slow
@@ -98,3 +100,26 @@ async def test_many_consumers_repeat_nothing_while_members_are_cut_off():
                 queue.stop()
     assert len(done) == 300
     assert set(done.values()) == {1}
+
+
+@pytest.mark.slow
+async def test_the_slots_read_the_failing_items_once_between_them():
+    async def work(item):
+        queue.stop()
+
+    async with (
+        embedded_server(tick_time=5) as server,
+        open_proxy(server.connect_string) as proxy,
+        coord.connect(proxy.hosts, timeout=60) as zk,
+    ):
+        queue = Queue(zk, "/queue")
+        for _ in range(6):
+            names = await queue.put_all([b""] * 50)
+            async with zk.transaction() as transaction:
+                for name in names:
+                    for data in [b""] * 13 + [b"x" * 10_000]:  # the version counts the tries
+                        transaction.set(f"/queue/entries/{name}", data)
+        await queue.put(b"new")
+        before = proxy.reply_bytes
+        await queue.run(work, concurrency=16)
+        assert proxy.reply_bytes - before < 2 * 300 * 10_000

@@ -1,0 +1,104 @@
+"""Keeps an item whose function hangs from occupying all slots of `Queue.run`.
+
+A thread cannot be cancelled, so it keeps its slot after its item was lost, for example to `hold_at_most`. The
+item is then free again, and would hang in one slot after the other.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Hashable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from typing import Final
+
+import trio
+
+from coord.internal.urgent_warning import warn
+from coord.recipes.queues.item import Item
+
+logger = logging.getLogger("recipes")
+
+CALLS_MAX: Final = 2
+"""How many slots one item may occupy."""
+HANG_SECONDS: Final = 5.0
+"""A call is reported as hung if it still runs this long after its item was lost."""
+
+
+@dataclass(eq=False, slots=True)
+class _Call:
+    item: Item
+    hangs: bool = False
+    is_reported: bool = False
+
+
+class RunningCalls:
+    """The calls of the user's function in one `Queue.run`, which has `slots` slots."""
+
+    def __init__(self, path: str, slots: int) -> None:
+        self._path = path
+        self._slots = slots
+        self._by_entry: dict[tuple[str, Hashable], list[_Call]] = {}  # by the entry's name and identity
+        self._send_loss, self._losses = trio.open_memory_channel[tuple[float, _Call]](inf)
+
+    def admits(self, name: str, identity: Hashable) -> bool:
+        """Whether a slot may call the function for this entry. If an earlier call still runs, another slot
+        must remain for the other items."""
+        earlier = self._by_entry.get((name, identity))
+        if earlier is None:
+            return True
+        blocked = sum(
+            len(calls)
+            for calls in self._by_entry.values()
+            if calls is earlier or any(call.item.lost for call in calls)
+        )
+        return len(earlier) < CALLS_MAX and blocked + 1 < self._slots
+
+    @contextmanager
+    def running(self, item: Item) -> Iterator[None]:
+        """Record that the function works on `item` during the block."""
+        key = item.name, item._claim.identity
+        call = _Call(item)
+        calls = self._by_entry.setdefault(key, [])
+        calls.append(call)
+        item._grant._on_loss = partial(self._note_loss, call)
+        try:
+            yield
+        finally:
+            item._grant._on_loss = None
+            calls.remove(call)
+            if not calls:
+                del self._by_entry[key]
+
+    def _note_loss(self, call: _Call) -> None:
+        self._send_loss.send_nowait((trio.current_time() + HANG_SECONDS, call))
+
+    async def report_hangs(self) -> None:
+        """Log what hung calls prevent, until this is cancelled."""
+        async for deadline, call in self._losses:
+            await trio.sleep_until(deadline)
+            if call in self._by_entry.get((call.item.name, call.item._claim.identity), ()):
+                call.hangs = True
+                self._report_items()
+                self._report_slots()
+
+    def _report_items(self) -> None:
+        for (name, identity), calls in self._by_entry.items():
+            if calls[0].is_reported or not all(call.hangs for call in calls) or self.admits(name, identity):
+                continue
+            calls[0].is_reported = True
+            text = (
+                "item %s of %s still runs after it was lost, so this worker cannot retry it: give the "
+                "function's own calls a timeout, or restart the process"
+            )
+            warn(logger, text, name, self._path, level=logging.ERROR)
+
+    def _report_slots(self) -> None:
+        if sum(call.hangs for calls in self._by_entry.values() for call in calls) == self._slots:
+            text = (
+                "all %d workers of %s still run items that they have lost, so this process takes no item: "
+                "give the function's own calls a timeout, or restart the process"
+            )
+            warn(logger, text, self._slots, self._path, level=logging.ERROR)

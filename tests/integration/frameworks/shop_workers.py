@@ -95,7 +95,7 @@ def hung_thread(zk):
     wait_until_closed(used)
 
 
-def trouble_while_closing(zk):
+def failure_while_closing(zk):
     may_close = threading.Event()
     others = []
 

@@ -19,7 +19,7 @@ from tests.support.waiting import WAIT_SECONDS
         "database_connections",
         "cache_backends",
         "hung_thread",
-        "trouble_while_closing",
+        "failure_while_closing",
         "shared_connection",
         "scheduled_job",
         "returned_cursor",

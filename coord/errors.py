@@ -197,7 +197,10 @@ class OperationTimeout(RequestFailed):
 
 class BadArguments(RequestFailed):
     code = ErrorCode.BAD_ARGUMENTS
-    explanation = "the server rejected the arguments (an invalid path or unknown flags)"
+    explanation = (
+        "the server rejected the arguments (an invalid path, unknown flags, or a parent that has no sequence "
+        "numbers left and must be recreated)"
+    )
 
 
 class UnknownSession(RequestFailed):

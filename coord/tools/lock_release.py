@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import trio
 
-from coord import BadVersion, Client, CoordError, Node, NoNode
+from coord import BadVersion, Client, CoordError, Node, NoNode, Stat
 from coord.internal.retry import Retry, idempotent
 from coord.recipes import CURATOR, Kind
 from coord.recipes.base.contender_names import parse_contender
@@ -228,11 +228,11 @@ class _ReleaseRequest:
         """Restore the data, unless another client has written to the znode after our request."""
         if self._replaced is None:
             return
-        data, version = self._replaced.data, self._replaced.stat.version + 1
+        data, replaced = self._replaced.data, self._replaced.stat
         node = await self._read()
-        if node is not None and node.data == self._with_marker(data):
+        if node is not None and node.data == self._with_marker(data) and _is_next_write(replaced, node.stat):
             with suppress(NoNode, BadVersion):
-                await self._zk.set(self._holder.path, data, version=version)
+                await self._zk.set(self._holder.path, data, version=node.stat.version)
         self._replaced = None
 
     def warn_if_pending(self, out: Output) -> None:
@@ -254,6 +254,11 @@ class _ReleaseRequest:
         except NoNode:
             return None
         return Node(data, stat) if stat.czxid == self._holder.stat.czxid else None
+
+
+def _is_next_write(before: Stat, after: Stat) -> bool:
+    """Whether exactly one write separates the two. A version wraps around, and some servers skip -1."""
+    return (after.version - before.version) % 2**32 == 1 or (before.version, after.version) == (-2, 0)
 
 
 async def _still_exists(zk: Client, holder: ContenderStatus) -> bool:

@@ -31,7 +31,7 @@ from uuid import UUID, uuid4
 
 import trio
 
-from coord import ACL, Client, Loss, NoNode, SessionExpired, Watch
+from coord import ACL, BadArguments, Client, Loss, NoNode, SessionExpired, Watch
 from coord.client.compound_operations import (
     filter_persistent,
     get_many,
@@ -55,6 +55,7 @@ from coord.recipes.base.contender_names import (
     in_order,
     named,
     of_other_families,
+    parse_contender,
     parse_contenders,
     select_neighbors,
 )
@@ -242,6 +243,15 @@ class WaitQueue:
                 path=self.path,
             )
 
+    def _refuse_negative_number(self, name: str) -> None:
+        """Apache ZooKeeper's counter stops at 2**31 - 1, but concurrent creates get negative numbers. A later
+        contender would not wait for one of those."""
+        mine = parse_contender(name)
+        if mine is not None and mine.sequence < 0:
+            raise BadArguments(
+                "the znode has no sequence numbers left: stop its clients, and delete it", path=self._parent
+            )
+
     async def _enqueue(
         self, guid: UUID, data: bytes, *, is_first_try: bool
     ) -> tuple[OwnZnode | None, list[str] | None]:
@@ -286,6 +296,7 @@ class WaitQueue:
         `_enqueue`, if there is one.
         """
         name = own_znode.name
+        self._refuse_negative_number(name)
         if names == [name]:  # no other child exists
             return own_znode if own_znode.session_id == self._client.session.id else None
         queue = None if names is None else await self._neighbors_among(names, name)

@@ -57,7 +57,7 @@ from coord.recipes.base.names import stripped_path
 from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.release import new_attempt_id, release_znode
 from coord.recipes.base.timeouts import LongWait, WaitLimit
-from coord.recipes.errors import BrokerIdTaken, ControllerMoved, EndpointTaken
+from coord.recipes.errors import BadRecord, BrokerIdTaken, ControllerMoved, EndpointTaken
 from coord.recipes.kafka.cleanup import Cleanup
 from coord.recipes.kafka.cluster_id import (
     ClusterIdentity,
@@ -71,6 +71,7 @@ from coord.recipes.kafka.leadership import lead_partitions
 from coord.recipes.kafka.partition_grant import PartitionGrant
 from coord.recipes.kafka.records import (
     CONTROLLER,
+    INT_MAX,
     RESERVED_BROKER_ID_MAX,
     SEQUENCE_ID,
     BrokerInfo,
@@ -281,10 +282,16 @@ class BrokerRegistry:
     async def _new_id(self) -> int:
         """Generate a broker id from the version of a znode that every new broker writes to, as Kafka does."""
         path = self.chroot + SEQUENCE_ID
+        broker_id = await self._increment_version(path) + RESERVED_BROKER_ID_MAX
+        if not RESERVED_BROKER_ID_MAX < broker_id <= INT_MAX:
+            raise BadRecord(f"{path} has no broker ids left, because its version has overflowed: pass an id")
+        return broker_id
+
+    async def _increment_version(self, path: str) -> int:
         while True:
             with Retry():  # suppresses transient errors; at worst, the retry skips a number
                 with suppress(NoNode):
-                    return (await self._zk.set(path, b"")).version + RESERVED_BROKER_ID_MAX
+                    return (await self._zk.set(path, b"")).version
                 await self._zk.ensure_path(path)
 
     def _path(self, broker_id: int) -> str:

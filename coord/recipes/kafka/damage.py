@@ -67,14 +67,14 @@ async def mark_as_new(zk: Client, chroot: str, keys: Sequence[TopicPartition]) -
     They would otherwise count as lost, too."""
     parent = chroot + partitions_path(keys[0].topic)
     stats = [await zk.exists(path) for path in (parent, chroot + topic_path(keys[0].topic))]
-    if any(stat is not None and stat.cversion > stat.num_children for stat in stats):
+    if any(stat is not None and stat.cversion != stat.num_children for stat in stats):
         for path in (parent, *(chroot + partition_path(*key) for key in keys)):
             with suppress(NodeExists):
                 await zk.create(path)
 
 
 def has_lost_child(reading: Reading) -> bool:
-    """Whether a child may have been deleted. `cversion` counts both creations and deletions."""
+    """Whether a child may have been deleted. `cversion` counts both creations and deletions, and wraps."""
     if isinstance(reading, Node):
-        return reading.stat.cversion > reading.stat.num_children
+        return reading.stat.cversion != reading.stat.num_children
     return reading is not None

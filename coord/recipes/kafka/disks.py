@@ -1,6 +1,6 @@
 """The IDs of the brokers' disks, by which the controller notices a broker that has lost its data.
 
-A record is overwritten only by a registration with another ID. If its znode's version is above 0, its mzxid
+A record is overwritten only by a registration with another ID. If its znode's version is not 0, its mzxid
 is therefore the moment of the last *replacement*. docs/design/broker_data_safety.md has the rules.
 """
 
@@ -71,6 +71,6 @@ async def read_replaced_records(zk: Client, chroot: str, brokers: Iterable[int])
     for broker, node in zip(paths, nodes, strict=True):
         if isinstance(node, NoAuth):
             logger.warning(_UNREADABLE, paths[broker])
-        elif isinstance(node, Node) and node.stat.version > 0:
+        elif isinstance(node, Node) and node.stat.version != 0:
             stats[broker] = node.stat
     return stats

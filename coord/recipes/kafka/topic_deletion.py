@@ -19,7 +19,7 @@ import logging
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
-from coord import CoordError, GetChildren, NoAuth, Node, NoNode, RequestTooLarge
+from coord import CoordError, GetChildren, NoAuth, Node, NoNode, RequestTooLarge, Stat
 from coord.client.compound_operations import read_many
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.kafka import batches
@@ -193,10 +193,10 @@ class TopicDeletions:
         else:
             transaction.delete(path, version=version)
         try:
-            await transaction.commit()
+            written = (await transaction.commit())[-1]
         except (NoAuth, RequestTooLarge):  # the controller ignores a request that is older than its topic
             return version
-        return version + 1 if others else None
+        return written.version if isinstance(written, Stat) else None
 
     def _deletion(self, marker: str, paths: Sequence[str]) -> FencedTransaction:
         transaction = self._term.transaction()

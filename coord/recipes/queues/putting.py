@@ -9,15 +9,20 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from coord import ACL, Client, NoAuth, NoNode, Transaction
+from coord import ACL, Client, NoAuth, NodeExists, NoNode, Transaction
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, bytes_of, seconds_of
 from coord.recipes.base.fence import CollectedWrites, check_can_add, until_lost
 from coord.recipes.errors import OutcomeUnknown
 from coord.recipes.queues.delays import DELAY_MAX, delayed_prefix
 from coord.recipes.queues.layout import QueueLayout, child_path
+
+_REPEATED_NUMBER: Final = (
+    "the server has repeated a sequence number, as Apache ZooKeeper does if the parent has no sequence "
+    "numbers left: drain the queue, and delete the parent"
+)
 
 
 class _Batch(NamedTuple):
@@ -57,6 +62,8 @@ class Producer:
                 except NoNode:
                     # Create them on demand, because the server may delete an empty container at any time.
                     await self._create_parents(batch)
+                except NodeExists as error:
+                    raise NodeExists(_REPEATED_NUMBER, path=error.path, operation=error.operation) from None
             if retry.maybe_applied and not at_least_once:
                 raise OutcomeUnknown(path=self.path, operation="put")
         return []

@@ -439,7 +439,7 @@ class Semaphore(QueuedRecipe):
         transaction = self._zk.transaction()
         transaction.delete(queue_znode.path)
         parent.add_if_missing(transaction)
-        if limit.version >= 0 and self._paths.limit is not None:
+        if self._paths.limit is not None:
             transaction.check(self._paths.limit, limit.version)
         for guid in guids:
             path = f"{self._paths.permits}/{self._layout.prefix(guid, Kind.PERMIT)}"

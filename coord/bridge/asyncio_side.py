@@ -58,7 +58,7 @@ from coord.bridge.proxy import (
     return_self,
     take_unread,
 )
-from coord.internal.callbacks import call_async, check_async
+from coord.internal.callbacks import NotStarted, call_async, check_async
 from coord.internal.proxy_markers import is_grant_holder
 from coord.internal.usage_hints import WITH_HINT
 from coord.recipes.base.exit_status import is_deliberate_exit
@@ -409,7 +409,8 @@ class _AsyncioCallback(AwaitedCallback):
 
     async def run(self) -> Any:
         if not self._mailbox.put(self._start):
-            raise RuntimeError(f"{self._fn!r} cannot run: its event loop is closed")
+            kind = NotStarted if self._has_item else RuntimeError
+            raise kind(f"{self._fn!r} cannot run: its event loop is closed")
         cancelled = await self.wait_until_ended()
         if cancelled is not None and (self._task is None or not self._task.done()):
             self._is_abandoned = True

@@ -47,7 +47,7 @@ from coord.recipes.queues.dead_letters import DeadLetters, tries_of
 from coord.recipes.queues.delays import DelayedItems
 from coord.recipes.queues.front import QueueFront
 from coord.recipes.queues.hung_items import RunningCalls
-from coord.recipes.queues.item import LOCK_VERSION, ItemClaim, delete_lock
+from coord.recipes.queues.item import LOCK_VERSION, Item, ItemClaim, delete_lock, next_version
 from coord.recipes.queues.layout import (
     QueueLayout,
     child_path,
@@ -252,6 +252,14 @@ class Claimer:
                 return OwnZnode(path, stat.czxid, stat.ephemeral_owner, attempt_id)
         return None  # it is missing, or belongs to another consumer or an earlier session
 
+    async def release(self, item: Item) -> None:
+        """End a claim whose block has begun."""
+        if item.consumed:
+            self.front.note_consumed(item._claim)
+        else:
+            self.front.note_failure(item._claim)
+        await item._release()
+
     async def refund(
         self, name: str, version: int, path: str, attempt_id: bytes | None, wait_until: float = math.inf
     ) -> None:
@@ -265,11 +273,11 @@ class Claimer:
                 try:
                     async with self.zk.transaction() as transaction:
                         transaction.delete(path, version=LOCK_VERSION)
-                        transaction.check(entry, version + 1)  # fails if the claim was not counted
+                        transaction.check(entry, next_version(version))  # fails if the claim was not counted
                         transaction.create(child_path(entry, "refund"))  # see `tries_of`
                         transaction.delete(child_path(entry, "refund"))
                 except RequestFailed:
-                    await delete_lock(self.zk, lock, entry, version + 1, True)
+                    await delete_lock(self.zk, lock, entry, next_version(version), True)
 
         self.zk.janitor.defer(path, undo)
         if self.zk.session.is_responsive():  # the program may close its client next

@@ -13,6 +13,7 @@ from typing import Final
 
 from coord import (
     ACL,
+    BadArguments,
     BadVersion,
     Client,
     NoAuth,
@@ -89,7 +90,7 @@ class DeadLetters:
     async def add(self, name: str, raw: bytes, stat: Stat, tries: int) -> bool:
         """Dead-letter an entry, unless it has changed since `stat` or a consumer holds it. To check the
         latter, the transaction creates and deletes the entry's lock znode. Returns False only if an ACL, a
-        quota or the size limit prevents the move."""
+        quota, the size limit or a lack of sequence numbers prevents the move."""
         assert self._layout.taken is not None
         lock, entry = child_path(self._layout.taken, name), child_path(self._layout.entries, name)
         if await self._zk.exists(lock) or await self._zk.exists(entry) != stat:
@@ -101,7 +102,7 @@ class DeadLetters:
         transaction.delete(lock)
         try:
             await self._commit_move(transaction, name, tries)
-        except (NoAuth, QuotaExceeded, RequestTooLarge) as error:
+        except (BadArguments, NoAuth, QuotaExceeded, RequestTooLarge) as error:
             logger.warning("could not dead-letter %s: %s", entry, error)
             return False
         return True

@@ -31,7 +31,7 @@ from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.release import release_through, release_znode
 from coord.recipes.errors import BadEntry, OutcomeUnknown
 from coord.recipes.queues.dead_letters import DeadLetters
-from coord.recipes.queues.layout import QueueLayout, child_path
+from coord.recipes.queues.layout import INT32_MAX, QueueLayout, child_path
 
 CONSUMED: Final = b" consumed"
 """Appended to the lock znode's data when the item is consumed together with other writes."""
@@ -40,6 +40,11 @@ LOCK_VERSION: Final = 1
 """The version of coord's lock znodes, which are created and then filled. Other libraries leave it at 0."""
 
 _OWN_OPERATIONS: Final = 2  # those on the lock and the entry, which precede the caller's writes
+
+
+def next_version(version: int) -> int:
+    """Return the version after one write. It wraps around in 32 bits, and coord's servers skip -1."""
+    return {INT32_MAX: -INT32_MAX - 1, -2: 0}.get(version, version + 1)
 
 
 class ItemClaim(NamedTuple):
@@ -63,7 +68,7 @@ class _Fence:
     def __init__(self, zk: Client, entry: str, claim: ItemClaim) -> None:
         self.entry: Final = entry
         self.lock: Final = claim.lock
-        self.entry_version: int | None = claim.version + 1 if claim.is_counted else claim.version
+        self.entry_version: int | None = next_version(claim.version) if claim.is_counted else claim.version
         """None if the entry cannot be checked, because it is gone or has become unreadable."""
         self.lock_version = LOCK_VERSION
         self._zk = zk
@@ -351,7 +356,8 @@ class Item:
         while not consumption.done:
             try:
                 await consumption.commit()
-            except NoNode:
+            except NoNode as error:
+                error.__context__ = None  # this error is in a cycle, and would keep the job's failure
                 await self._dead_letters.create_parent()
         self._dead_letters.log_set_aside(self.name, self.tries)
 

@@ -414,12 +414,8 @@ class Queue:
         async def release() -> None:
             if item is None or (isinstance(owner, Caller) and not owner.has_entered):  # the block never began
                 await claimer.refund(claim.name, claim.version, claim.lock.path, claim.lock.attempt_id)
-                return
-            if item.consumed:
-                self._front.note_consumed(claim)
             else:
-                self._front.note_failure(claim)
-            await item._release()
+                await claimer.release(item)
 
         async with hold_grant(
             self._zk,

@@ -178,7 +178,7 @@ class Workers:
     def _log_refusal(self, refusal: Exception) -> None:
         remedy = ""
         if isinstance(refusal, errors.QuotaExceeded):
-            remedy = f"; a claim creates a lock znode, so set the quota only on {self._entries}"
+            remedy = f"; set the quota only on {self._entries}, and keep the lock znodes outside of it"
         warn(logger, "cannot take an item from %s, still trying: %r%s", self._path, refusal, remedy)
 
     async def _process_next(self, slot: _Slot) -> None:

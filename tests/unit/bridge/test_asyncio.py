@@ -18,7 +18,7 @@ from coord import aio, blocking
 from coord.aio import Client, Grant, Lock, LockLost
 from coord.bridge import asyncio_cancel
 from coord.testing import advance
-from tests.support.waiting import WAIT_SECONDS, until
+from tests.support.waiting import WAIT_SECONDS, until, wait_until
 from tests.unit.bridge.world import World, join
 
 Body = Callable[[World, Client], Awaitable[None]]
@@ -680,6 +680,30 @@ def test_a_closed_event_loop_holds_nothing(
     with blocking.connect(world.hosts) as look, look.watch_children("/lock") as states:
         gc.collect()
         assert any(not names for names in states)
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # "task was destroyed"
+def test_an_item_loses_no_try_to_a_closed_event_loop(world: World, caplog: pytest.LogCaptureFixture) -> None:
+    async def begin() -> asyncio.Future[None]:
+        await zk.__aenter__()
+        task = asyncio.ensure_future(aio.Queue(zk, "/queue").run(lambda item: asyncio.sleep(0)))
+        while not await zk.exists("/queue/taken"):
+            pass
+        return task
+
+    zk = aio.connect(world.hosts)
+    loop = asyncio.new_event_loop()
+    task = loop.run_until_complete(begin())
+    loop.close()
+    with blocking.connect(world.hosts) as look:
+        queue = blocking.Queue(look, "/queue")
+        queue.put(b"1")
+        wait_until(lambda: caplog.messages)
+        assert "cannot take an item" in caplog.messages[0]
+        with queue.take() as item:
+            assert item.tries == 1
+    del task, loop
+    gc.collect()
 
 
 def test_errors_are_the_same_as_in_trio(world: World) -> None:

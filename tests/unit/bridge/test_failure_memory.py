@@ -63,14 +63,14 @@ def logged(monkeypatch):
     return seen
 
 
-@pytest.mark.parametrize("exits", [False, True])
-def test_run_in_threads(world, job, logged, exits):
+@pytest.mark.parametrize(("exits", "tries"), [(False, None), (True, None), (False, 1)])
+def test_run_in_threads(world, job, logged, exits, tries):
     def work(item):
         queue.stop()
         job.fail(exits=exits)
 
     with blocking.connect(world.hosts) as zk:
-        queue = blocking.Queue(zk, "/videos")
+        queue = blocking.Queue(zk, "/videos", tries=tries)
         queue.put(b"1")
         queue.run(work)
         job.wait_until_freed()

@@ -55,7 +55,7 @@ class Node:
         count = len(children) if children else 0
         data = self.data
         cversion = 2 * self.creates - count
-        if cversion > 0x7FFFFFFF:  # wraps like Java's int
+        if not -0x80000000 <= cversion <= 0x7FFFFFFF:  # wraps like Java's int
             cversion = (cversion + (1 << 31)) % (1 << 32) - (1 << 31)
         return pack_stat(
             self.czxid,

@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.java, pytest.mark.slow]
 
 CREATES = {
     "/lock": SEQUENCE_MAX,
+    "/wrapped": -2 * 10**9,
     "/full/entries": SEQUENCE_MAX,
     "/last/entries": SEQUENCE_MAX - 2,
     "/old/entries": 2**30 - 2,
@@ -63,6 +64,11 @@ async def test_a_contender_with_a_negative_number_is_refused(hosts):
                     for _ in range(8):
                         nursery.start_soon(contend, zk)
     assert "no sequence numbers left" in str(errors[0])
+
+
+async def test_a_counter_that_an_old_version_has_wrapped_is_accepted(hosts):
+    async with coord.connect(hosts, timeout=30) as zk, Lock(zk, "/wrapped") as grant:
+        assert grant.path.endswith("-2000000000")
 
 
 async def test_a_put_with_a_repeated_number_is_refused(hosts):

@@ -43,6 +43,7 @@ from coord.client.compound_operations import (
 from coord.client.contender_creation import Parent, create_and_list, guess_parent
 from coord.internal.backoff import ConflictBackoff, count_conflict
 from coord.internal.retry import Retry
+from coord.limits import SEQUENCE_MAX
 from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import (
     ContenderName,
@@ -243,11 +244,11 @@ class WaitQueue:
                 path=self.path,
             )
 
-    def _refuse_negative_number(self, name: str) -> None:
+    async def _refuse_exhausted_parent(self) -> None:
         """Apache ZooKeeper's counter stops at 2**31 - 1, but concurrent creates get negative numbers. A later
-        contender would not wait for one of those."""
-        mine = parse_contender(name)
-        if mine is not None and mine.sequence < 0:
+        contender would not wait for one of those. In old versions the counter wraps, and the order holds."""
+        stat = await self._client.exists(self._parent)
+        if stat is not None and (stat.cversion + stat.num_children) // 2 % 2**31 == SEQUENCE_MAX:
             raise BadArguments(
                 "the znode has no sequence numbers left: stop its clients, and delete it", path=self._parent
             )
@@ -296,7 +297,8 @@ class WaitQueue:
         `_enqueue`, if there is one.
         """
         name = own_znode.name
-        self._refuse_negative_number(name)
+        if (mine := parse_contender(name)) is not None and mine.sequence < 0:
+            await self._refuse_exhausted_parent()
         if names == [name]:  # no other child exists
             return own_znode if own_znode.session_id == self._client.session.id else None
         queue = None if names is None else await self._neighbors_among(names, name)

@@ -545,3 +545,11 @@ async def test_an_export_finds_the_next_sequence_number(server, zk, creates):
     await zk.create(f"{PATH}/child", make_parents=True)
     server.age(PATH, creates=creates)
     assert counter_of(await zk.exists(PATH)) == creates
+
+
+async def test_a_counter_that_an_old_zookeeper_has_wrapped_is_served(zk, server):
+    await zk.create(PATH)
+    server.age(PATH, creates=-2 * 10**9)
+    assert (await zk.exists(PATH)).cversion == 2**32 - 4 * 10**9
+    async with Lock(zk, PATH) as grant:
+        assert grant.path.endswith("-2000000000")

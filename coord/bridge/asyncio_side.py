@@ -404,8 +404,6 @@ class _AsyncioCallback(AwaitedCallback):
         self._has_item = grant_of_item(args) is not None
         self._was_cut = False  # whether the task was still running when it was cancelled
         self._exit: SystemExit | None = None
-        self._error: Exception | None = None
-        self._is_abandoned = False  # whether trio has stopped waiting for the task
 
     async def run(self) -> Any:
         if not self._mailbox.put(self._start):
@@ -413,26 +411,24 @@ class _AsyncioCallback(AwaitedCallback):
             raise kind(f"{self._fn!r} cannot run: its event loop is closed")
         cancelled = await self.wait_until_ended()
         if cancelled is not None and (self._task is None or not self._task.done()):
-            self._is_abandoned = True
             raise cancelled  # the loop is closed, or the process is exiting
         try:
             return self._outcome(cancelled)
         finally:
             # Their tracebacks refer to this object, and keep the function's variables.
-            self._error = None
+            self._task = None
             self._exit = None
 
     def _outcome(self, cancelled: BaseException | None) -> Any:
-        if self._error is not None:
-            raise self._error
         assert self._task is not None
         if cancelled is not None and (self._task.cancelled() or isinstance(self._task.exception(), Stopped)):
             raise cancelled
-        return self._outcome_of_item(self._task, cancelled) if self._has_item else self._task.result()
+        return self._outcome_of_item(cancelled) if self._has_item else self._task.result()
 
-    def _outcome_of_item(self, task: asyncio.Task[Any], cancelled: BaseException | None) -> Any:
+    def _outcome_of_item(self, cancelled: BaseException | None) -> Any:
+        assert self._task is not None
         try:
-            result = task.result()
+            result = self._task.result()
         except asyncio.CancelledError as error:  # it would end `Queue.run` as if that had been cancelled
             raise RuntimeError(f"{self.name} was cancelled, but not by coord") from error
         if cancelled is not None and self._was_cut:  # it has caught its cancellation, and may be incomplete
@@ -460,19 +456,17 @@ class _AsyncioCallback(AwaitedCallback):
             if not (self._has_item and is_deliberate_exit(system_exit)):
                 raise
             self._exit = system_exit  # it is the item's outcome, but would end the event loop
-        except Exception as error:
-            if self._is_abandoned:
-                raise  # so that asyncio logs it
-            self._error = error  # a task would keep it, and the function's variables may refer to the task
-        return None
+            return None
 
     def _cancel(self) -> None:
-        assert self._task is not None
-        self._was_cut = not self._task.done()
+        task = self._task
+        if task is None:  # it has ended, and trio has taken its outcome
+            return
+        self._was_cut = not task.done()
         if any(getattr(argument, "lost", False) for argument in self._args):
-            self._repeated_cancel = RepeatedCancel(self._task, "the function's grant was lost")
+            self._repeated_cancel = RepeatedCancel(task, "the function's grant was lost")
         else:
-            self._task.cancel("cancelled by trio")
+            task.cancel("cancelled by trio")
 
     def _on_task_done(self, task: asyncio.Task[Any]) -> None:
         if self._repeated_cancel is not None:

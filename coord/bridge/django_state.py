@@ -34,32 +34,35 @@ def close_database_connections() -> None:
                 connection.close()
 
 
-class CacheBackends:
-    """Holds Django's cache backends between two calls, each of which has a context of its own.
+class RedisClients:
+    """Holds the clients of Django's `RedisCache` between two calls, each of which has backends of its own.
 
-    A backend is either here or in the context of one call, so two calls never use it at the same time.
+    Only the garbage collector would close their connections. Such a client can be passed on, because its pool
+    reconnects, notices a fork, and lends each connection to one thread. Those of memcached do none of this.
     """
 
     def __init__(self) -> None:
-        # The storage is kept, too, because Django replaces it when a test overrides the setting `CACHES`.
-        self._entries: list[tuple[Any, str, Any]] = []
+        self._by_alias: dict[str, tuple[object, object]] = {}  # the settings and the client
 
     def move_to_context(self) -> None:
-        while self._entries:
-            storage, alias, backend = self._entries.pop()
-            setattr(storage, alias, backend)
+        with suppress(Exception):  # with an unknown version of Django, each call creates its own clients
+            while self._by_alias:
+                alias, (settings, client) = self._by_alias.popitem()
+                backend = _configured_handler("django.core.cache", "caches")[alias]
+                if _redis_settings(backend) == settings:
+                    backend._cache = client
 
     def take_from_context(self) -> None:
-        with suppress(Exception):  # with an unknown version of Django, each call creates its own backends
+        with suppress(Exception):
             caches = _configured_handler("django.core.cache", "caches")
             for alias in caches or ():
-                storage = caches._connections
-                if (backend := getattr(storage, alias, None)) is not None:
-                    delattr(storage, alias)
-                    self._entries.append((storage, alias, backend))
+                backend: Any = getattr(caches._connections, alias, None)
+                if (settings := _redis_settings(backend)) is not None and "_cache" in vars(backend):
+                    self._by_alias[alias] = settings, backend._cache
 
-    def close(self) -> None:
-        while self._entries:
-            _, _, backend = self._entries.pop()
-            with suppress(Exception):
-                backend.close()
+
+def _redis_settings(backend: Any) -> object:
+    """Return the settings of the backend's client, or None unless the backend is Django's own for Redis."""
+    if type(backend).__module__ != "django.core.cache.backends.redis":
+        return None
+    return backend._servers, backend._options

@@ -97,6 +97,7 @@ class ThreadCallback(AwaitedCallback):
             raise
         self._thread_gate.thread = self._thread
         self._thread.submit(partial(self._context.run, self._run_in_thread))
+        del self._context  # so that the call's connections are freed when it ends
         cancelled = await self.wait_until_ended()
         if not (self._has_item and self.ended.is_set()):
             self._thread.close()
@@ -108,6 +109,8 @@ class ThreadCallback(AwaitedCallback):
             return self._outcome(cancelled)
         finally:
             self._error = None  # its traceback refers to this object, and keeps the function's variables
+            if self.ended.is_set():
+                self._pending_call = None  # it has a copy of the function's context
 
     def _outcome(self, cancelled: trio.Cancelled | None) -> Any:
         # An error that the function raised by itself takes precedence over the cancellation. So does the
@@ -260,7 +263,7 @@ class ThreadCallback(AwaitedCallback):
         """
         thread_state.callback = self
         try:
-            self._thread.cache_backends.move_to_context()
+            self._thread.redis_clients.move_to_context()
             self.on_start(self._args, threading.current_thread())
             self._result = self._fn(*self._args)
             # Nothing would await a coroutine, and the job would count as done. `Queue.run` checks for itself.
@@ -269,11 +272,10 @@ class ThreadCallback(AwaitedCallback):
                 raise not_synchronous(self._fn, "coord.blocking")
         except BaseException as error:
             self._error = error
-        is_worker = (self._has_item or self._job_run is not None) and not self._portal.is_forked
-        if is_worker:
-            self._thread.cache_backends.take_from_context()
+        if self._has_item:
+            self._thread.redis_clients.take_from_context()
         self.notify_ended()
-        return is_worker
+        return (self._has_item or self._job_run is not None) and not self._portal.is_forked
 
 
 class _ThreadState(threading.local):

@@ -2,7 +2,7 @@
 
 A thread normally ends with its call. `Queue.run` reuses its threads, because libraries keep a database
 connection for each thread, which only the garbage collector would close. After a failure, a new thread takes
-the place of the old one, and inherits only its Django cache backends.
+the place of the old one, and inherits only its Django Redis clients.
 """
 
 from __future__ import annotations
@@ -10,11 +10,10 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from queue import SimpleQueue
 
 from coord.bridge.calls import current_call
-from coord.bridge.django_state import CacheBackends, close_database_connections
+from coord.bridge.django_state import RedisClients, close_database_connections
 
 
 class CallbackThread(threading.Thread):
@@ -23,14 +22,14 @@ class CallbackThread(threading.Thread):
     def __init__(self, name: str) -> None:
         super().__init__(name=name, daemon=True)
         self._jobs = SimpleQueue[Callable[[], bool]]()
-        self.cache_backends = CacheBackends()
+        self.redis_clients = RedisClients()
 
     def submit(self, job: Callable[[], bool]) -> None:
         self._jobs.put(job)
 
     def close(self) -> None:
         """Let the thread close its Django connections and end, after its current job. This does not wait."""
-        self._jobs.put(partial(_close_connections, self.cache_backends))
+        self._jobs.put(_close_connections)
 
     def run(self) -> None:
         with suppress(BaseException):  # a job catches its errors, but a second Ctrl-C can arrive after it
@@ -38,9 +37,8 @@ class CallbackThread(threading.Thread):
                 pass
 
 
-def _close_connections(cache_backends: CacheBackends) -> bool:
+def _close_connections() -> bool:
     close_database_connections()
-    cache_backends.close()
     return False
 
 
@@ -60,8 +58,7 @@ class ThreadPool:
     def replace(self, thread: CallbackThread, name: str) -> None:
         """Close `thread`, whose job has ended, and keep a successor, which `take` starts."""
         successor = CallbackThread(name)
-        successor.cache_backends = thread.cache_backends
-        thread.cache_backends = CacheBackends()
+        successor.redis_clients = thread.redis_clients
         thread.close()
         self.put_back(successor)
 

@@ -4,6 +4,7 @@ import gc
 import sys
 import threading
 import weakref
+from unittest.mock import Mock
 
 import django
 from django.conf import settings
@@ -57,21 +58,38 @@ def cache_backends(zk):
     backends = []
 
     def work():
-        backends.append(caches["default"])
+        wait_until(lambda: all(backend() is None for backend in backends), "the release of the backends")
+        backends.append(weakref.ref(caches["default"]))
+        zk.exists("/")
         seen.append((translation.get_language(), timezone.get_current_timezone_name()))
         translation.activate("de")
         timezone.activate(timezone.get_fixed_timezone(60))
 
     run_items(zk, work, [b"ok", b"fail", b"ok", b"fail"])
     assert seen == [("en-us", "UTC")] * 4
-    assert len(set(map(id, backends))) == 1
-    assert backends[0] is not caches["default"]
-    backend = weakref.ref(backends[0])
-    backends.clear()
-    wait_until(lambda: backend() is None, "the release of the backend")
+
+
+def redis_clients(zk):
+    sys.modules["redis"] = Mock()
+    clients = []
+    prefixes = []
+
+    def work():
+        backend = caches["redis"]
+        clients.append(backend._cache)
+        prefixes.append(backend.key_prefix)
+        backend.key_prefix = "acme"
+        if len(clients) == 4:
+            caches.settings["redis"]["LOCATION"] = "redis://localhost/2"
+
+    run_items(zk, work, [b"ok", b"fail", b"ok", b"fail", b"ok"])
+    assert prefixes == [""] * 5
+    assert clients[:4] == [clients[0]] * 4
+    assert clients[4] is not clients[0]
 
 
 def hung_thread(zk):
+    sys.modules["redis"] = Mock()
     queue = Queue(zk, "/mail", tries=1)
     queue.put_all([b"ok", b"hang", b"last"])
     may_return = threading.Event()
@@ -83,7 +101,7 @@ def hung_thread(zk):
         if item.data == b"last":
             has_hung.wait(WAIT_SECONDS)
             queue.stop()
-        backends[item.data] = caches["default"]
+        backends[item.data] = caches["redis"]._cache
         used.append(query())
         if item.data == b"hang":
             has_hung.set()
@@ -152,7 +170,17 @@ def returned_cursor(zk):
 if __name__ == "__main__":
     scenario, hosts = sys.argv[1:]
     database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.sqlite"}
-    settings.configure(DATABASES={"default": database, "other": dict(database)}, TIME_ZONE="UTC")
+    settings.configure(
+        DATABASES={"default": database, "other": dict(database)},
+        CACHES={
+            "default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
+            "redis": {
+                "BACKEND": "django.core.cache.backends.redis.RedisCache",
+                "LOCATION": "redis://localhost/1",
+            },
+        },
+        TIME_ZONE="UTC",
+    )
     django.setup()
     gc.disable()
     with connect(hosts) as client:

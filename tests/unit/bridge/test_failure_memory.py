@@ -82,7 +82,7 @@ def test_run_in_asyncio(world, job, logged, exits):
     async def main():
         async def work(item):
             queue.stop()
-            async with asyncio.timeout(None) as _refers_to_the_task:
+            async with asyncio.timeout(None):
                 await asyncio.sleep(0)
                 job.fail(exits=exits)
 
@@ -94,6 +94,24 @@ def test_run_in_asyncio(world, job, logged, exits):
     asyncio.run(main())
     job.wait_until_freed()
     assert logged == [True]
+
+
+def test_the_task_of_a_failed_job_has_its_exception(world):
+    tasks = []
+
+    async def main():
+        async def work(item):
+            queue.stop()
+            tasks.append(asyncio.current_task())
+            raise OSError
+
+        async with aio.connect(world.hosts) as zk:
+            queue = aio.Queue(zk, "/videos")
+            await queue.put(b"1")
+            await queue.run(work)
+
+    asyncio.run(main())
+    assert isinstance(tasks[0].exception(), OSError)
 
 
 def test_take_in_threads(world, job):

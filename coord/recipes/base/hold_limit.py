@@ -32,6 +32,10 @@ class HoldLimit:
         self._reason = f"it reached its maximum hold time of {seconds:g} seconds"
         self._token = trio.lowlevel.current_trio_token()
 
+    @property
+    def is_exceeded(self) -> bool:
+        return trio.current_time() >= self._deadline
+
     def apply_to(self, guard: Guard) -> None:
         self._guard = guard
         guard.end_at(self._deadline, self._reason)

@@ -154,13 +154,15 @@ class Claimer:
     ) -> list[str]:
         """Wait until there are items to take; returns their names. Raises `trio.TooSlowError`."""
         while True:
+            if self.run_calls is not None and self.front.has_skips:
+                await consumer.wait_among_slots(self.run_calls.watch_turn)
             with self.zk.watch() as watch:
                 should_watch = consumer.should_watch or self.front.has_skips
                 found = await self._find_next(taken, watch if should_watch else None)
                 if isinstance(found, Take):
                     return found.names
                 if self.front.has_skips:
-                    consumer.close()  # the consumers behind it may be able to take the skipped items
+                    consumer.leave_wait_queue()  # those behind it may be able to take the skipped items
                 if should_watch:
                     due = min(found.due, await self.delayed.move_due(force=True))  # after the watch is set
                     if due == -math.inf:  # items were moved
@@ -299,6 +301,9 @@ class _IdleConsumer:
     The session id selects the wait queue. If a process hangs or crashes, the head of the other queue
     therefore still sees new work. The wait queues only decide who watches: any consumer, including kazoo's
     and Curator's, can take any item. If a wait queue cannot be created, every consumer watches.
+
+    A consumer that skips items would hide them from those behind it. The slots of such a `Queue.run`
+    therefore take turns among themselves instead.
     """
 
     def __init__(self, zk: Client, path: str, acl: Sequence[ACL] | None) -> None:
@@ -309,9 +314,12 @@ class _IdleConsumer:
         self.unbeaten = True
         """Whether this consumer has not lost a race for an item yet."""
         self._refused = False  # whether an ACL denies access to the wait queue
+        self._turn: trio.Semaphore | None = None  # set while it watches for the other slots
 
     @property
     def should_watch(self) -> bool:
+        if self._turn is not None:
+            return True
         return self.unbeaten or (self._znode is not None and self._znode.session_id == self._zk.session.id)
 
     def note_change(self) -> None:
@@ -326,8 +334,21 @@ class _IdleConsumer:
         except NoAuth:
             self._refused = self.unbeaten = True
 
+    async def wait_among_slots(self, turn: trio.Semaphore) -> None:
+        """Wait until this consumer has the `turn`, which it keeps until `close`."""
+        self.leave_wait_queue()
+        if self._turn is None:
+            await turn.acquire()
+            self._turn = turn
+
     def close(self) -> None:
-        """Leave the wait queue, so that the next consumer watches. Does not wait."""
+        """Let the next consumer watch. Does not wait."""
+        self.leave_wait_queue()
+        if self._turn is not None:
+            self._turn.release()
+            self._turn = None
+
+    def leave_wait_queue(self) -> None:
         znode, self._znode = self._znode, None
         if znode is not None:
             if znode.deletion_watch is not None:

@@ -24,7 +24,9 @@ logger = logging.getLogger("recipes")
 CALLS_MAX: Final = 2
 """How many slots one item may occupy."""
 HANG_SECONDS: Final = 5.0
-"""A call is reported as hung if it still runs this long after its item was lost."""
+"""A call is reported as hung if it still runs this long after its item has exceeded `hold_at_most`."""
+OTHER_HANG_SECONDS: Final = 60.0
+"""The same after any other loss, such as that of the session, which says nothing about the call."""
 
 
 @dataclass(eq=False, slots=True)
@@ -41,7 +43,9 @@ class RunningCalls:
         self._path = path
         self._slots = slots
         self._by_entry: dict[tuple[str, Hashable], list[_Call]] = {}  # by the entry's name and identity
-        self._send_loss, self._losses = trio.open_memory_channel[tuple[float, _Call]](inf)
+        self._send_loss, self._losses = trio.open_memory_channel[_Call](inf)
+        self.watch_turn: Final = trio.Semaphore(1)
+        """While items are skipped, the one idle slot that watches the queue holds this."""
 
     def admits(self, name: str, identity: Hashable) -> bool:
         """Whether a slot may call the function for this entry. If an earlier call still runs, another slot
@@ -63,7 +67,7 @@ class RunningCalls:
         call = _Call(item)
         calls = self._by_entry.setdefault(key, [])
         calls.append(call)
-        item._grant._on_loss = partial(self._note_loss, call)
+        item._grant._on_loss = partial(self._send_loss.send_nowait, call)
         try:
             yield
         finally:
@@ -72,17 +76,19 @@ class RunningCalls:
             if not calls:
                 del self._by_entry[key]
 
-    def _note_loss(self, call: _Call) -> None:
-        self._send_loss.send_nowait((trio.current_time() + HANG_SECONDS, call))
-
     async def report_hangs(self) -> None:
         """Log what hung calls prevent, until this is cancelled."""
-        async for deadline, call in self._losses:
-            await trio.sleep_until(deadline)
-            if call in self._by_entry.get((call.item.name, call.item._claim.identity), ()):
-                call.hangs = True
-                self._report_items()
-                self._report_slots()
+        async with trio.open_nursery() as nursery:
+            async for call in self._losses:
+                nursery.start_soon(self._report_if_hung, call)
+
+    async def _report_if_hung(self, call: _Call) -> None:
+        limit = call.item._grant._hold_limit
+        await trio.sleep(HANG_SECONDS if limit is not None and limit.is_exceeded else OTHER_HANG_SECONDS)
+        if call in self._by_entry.get((call.item.name, call.item._claim.identity), ()):
+            call.hangs = True
+            self._report_items()
+            self._report_slots()
 
     def _report_items(self) -> None:
         for (name, identity), calls in self._by_entry.items():
@@ -98,7 +104,7 @@ class RunningCalls:
     def _report_slots(self) -> None:
         if sum(call.hangs for calls in self._by_entry.values() for call in calls) == self._slots:
             text = (
-                "all %d workers of %s still run items that they have lost, so this process takes no item: "
+                "all workers of %s still run items that they have lost, so this process takes no item: "
                 "give the function's own calls a timeout, or restart the process"
             )
-            warn(logger, text, self._slots, self._path, level=logging.ERROR)
+            warn(logger, text, self._path, level=logging.ERROR)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import signal
 from collections import Counter
 from contextlib import asynccontextmanager
@@ -112,7 +113,7 @@ async def test_one_error_says_that_all_slots_hang(zk, caplog):
     await queue.put_all([b"hang 1", b"hang 2"])
     async with running(queue, concurrency=2, hold_at_most=1):
         await trio.sleep(120)
-        assert len(logged(caplog, "all 2 workers of /queue")) == 1
+        assert len(logged(caplog, "all workers of /queue")) == 1
         assert len(logged(caplog, "cannot retry it")) == 2
 
 
@@ -128,6 +129,39 @@ async def test_a_function_that_ends_after_its_loss_is_retried_without_an_error(z
     with trio.fail_after(10):
         await queue.run(work, concurrency=2, hold_at_most=1)
     assert not logged(caplog, "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hold_at_most", [100, math.inf])
+async def test_another_loss_is_reported_only_after_a_minute(zk, caplog, hold_at_most):
+    queue = Queue(zk, "/queue")
+    name = await queue.put(b"hang")
+    async with running(queue, hold_at_most=hold_at_most):
+        await trio.sleep(1)
+        assert await queue.force_release(name)
+        await trio.sleep(55)
+        assert not logged(caplog, "")
+        await trio.sleep(10)
+        assert len(logged(caplog, "")) == 2
+
+
+@pytest.mark.slow
+async def test_a_skipped_item_does_not_make_all_idle_slots_watch(server):
+    seen = Recorder()
+    async with coord.connect(server.connect_string, timeout=12, observer=seen) as zk:
+        queue = Queue(zk, "/queue")
+        async with running(queue, concurrency=32, hold_at_most=1) as work:
+            await queue.put(b"hang")
+            await trio.sleep(20)
+            before = len(seen.of("request_ended"))
+            for _ in range(20):
+                await queue.put(b"healthy")
+                await trio.sleep(0.5)
+            assert len(work.done) == 20
+            assert len(seen.of("request_ended")) - before < 20 * 25
+            await queue.put_all([b"hang %d" % number for number in range(30)])
+            await trio.sleep(0.5)
+            assert work.hung.total() == 32
 
 
 @pytest.mark.slow

@@ -34,35 +34,13 @@ def close_database_connections() -> None:
                 connection.close()
 
 
-class RedisClients:
-    """Holds the clients of Django's `RedisCache` between two calls, each of which has backends of its own.
-
-    Only the garbage collector would close their connections. Such a client can be passed on, because its pool
-    reconnects, notices a fork, and lends each connection to one thread. Those of memcached do none of this.
-    """
-
-    def __init__(self) -> None:
-        self._by_alias: dict[str, tuple[object, object]] = {}  # the settings and the client
-
-    def move_to_context(self) -> None:
-        with suppress(Exception):  # with an unknown version of Django, each call creates its own clients
-            while self._by_alias:
-                alias, (settings, client) = self._by_alias.popitem()
-                backend = _configured_handler("django.core.cache", "caches")[alias]
-                if _redis_settings(backend) == settings:
-                    backend._cache = client
-
-    def take_from_context(self) -> None:
-        with suppress(Exception):
-            caches = _configured_handler("django.core.cache", "caches")
-            for alias in caches or ():
-                backend: Any = getattr(caches._connections, alias, None)
-                if (settings := _redis_settings(backend)) is not None and "_cache" in vars(backend):
-                    self._by_alias[alias] = settings, backend._cache
-
-
-def _redis_settings(backend: Any) -> object:
-    """Return the settings of the backend's client, or None unless the backend is Django's own for Redis."""
-    if type(backend).__module__ != "django.core.cache.backends.redis":
-        return None
-    return backend._servers, backend._options
+def close_redis_connections() -> None:
+    """Close the idle connections of each `RedisCache` of the current context. Its own `close` does nothing,
+    and only the garbage collector frees them. Other backends are freed with the context."""
+    with suppress(Exception):  # with an unknown version of Django or redis-py, that still happens
+        caches = _configured_handler("django.core.cache", "caches")
+        for alias in caches or ():
+            backend: Any = getattr(caches._connections, alias, None)
+            if type(backend).__module__ == "django.core.cache.backends.redis" and "_cache" in vars(backend):
+                for pool in backend._cache._pools.values():
+                    pool.disconnect(inuse_connections=False)

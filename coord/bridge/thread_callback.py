@@ -26,6 +26,7 @@ import trio
 from coord.bridge.block import EnterFuture
 from coord.bridge.callback import AwaitedCallback, grant_of_item
 from coord.bridge.calls import CallFuture, TaskCall
+from coord.bridge.django_state import close_redis_connections
 from coord.bridge.grace_period import GracePeriod, Seen
 from coord.bridge.portal import Portal
 from coord.bridge.proxy import Proxy
@@ -88,9 +89,8 @@ class ThreadCallback(AwaitedCallback):
     # -- in the trio thread ---------------------------------------------------------------------------
 
     async def run(self) -> Any:
-        thread_name = f"coord {self.name}"
         try:
-            self._thread = self._pool.take(thread_name)
+            self._thread = self._pool.take(f"coord {self.name}")
         except RuntimeError as error:  # the process has reached its limit of threads or memory
             if self._has_item:
                 raise NotStarted(str(error)) from error
@@ -99,12 +99,11 @@ class ThreadCallback(AwaitedCallback):
         self._thread.submit(partial(self._context.run, self._run_in_thread))
         del self._context  # so that the call's connections are freed when it ends
         cancelled = await self.wait_until_ended()
-        if not (self._has_item and self.ended.is_set()):
-            self._thread.close()
-        elif cancelled is None and not self._has_failed:
+        # After an error, the thread may have a broken connection, which would fail all later items.
+        if self._has_item and cancelled is None and not self._has_failed:
             self._pool.put_back(self._thread)
-        else:  # the thread may have a broken connection, which would fail all later items
-            self._pool.replace(self._thread, thread_name)
+        else:
+            self._thread.close()
         try:
             return self._outcome(cancelled)
         finally:
@@ -263,7 +262,6 @@ class ThreadCallback(AwaitedCallback):
         """
         thread_state.callback = self
         try:
-            self._thread.redis_clients.move_to_context()
             self.on_start(self._args, threading.current_thread())
             self._result = self._fn(*self._args)
             # Nothing would await a coroutine, and the job would count as done. `Queue.run` checks for itself.
@@ -272,10 +270,11 @@ class ThreadCallback(AwaitedCallback):
                 raise not_synchronous(self._fn, "coord.blocking")
         except BaseException as error:
             self._error = error
-        if self._has_item:
-            self._thread.redis_clients.take_from_context()
+        is_worker = (self._has_item or self._job_run is not None) and not self._portal.is_forked
         self.notify_ended()
-        return (self._has_item or self._job_run is not None) and not self._portal.is_forked
+        if is_worker:
+            close_redis_connections()
+        return is_worker
 
 
 class _ThreadState(threading.local):

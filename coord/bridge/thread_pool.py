@@ -1,8 +1,7 @@
 """The threads in which the callbacks of `coord.blocking` run.
 
 A thread normally ends with its call. `Queue.run` reuses its threads, because libraries keep a database
-connection for each thread, which only the garbage collector would close. After a failure, a new thread takes
-the place of the old one, and inherits only its Django Redis clients.
+connection for each thread, which only the garbage collector would close.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from contextlib import suppress
 from queue import SimpleQueue
 
 from coord.bridge.calls import current_call
-from coord.bridge.django_state import RedisClients, close_database_connections
+from coord.bridge.django_state import close_database_connections
 
 
 class CallbackThread(threading.Thread):
@@ -22,7 +21,6 @@ class CallbackThread(threading.Thread):
     def __init__(self, name: str) -> None:
         super().__init__(name=name, daemon=True)
         self._jobs = SimpleQueue[Callable[[], bool]]()
-        self.redis_clients = RedisClients()
 
     def submit(self, job: Callable[[], bool]) -> None:
         self._jobs.put(job)
@@ -50,17 +48,11 @@ class ThreadPool:
         self._has_end = False
 
     def take(self, name: str) -> CallbackThread:
-        thread = self._idle.pop() if self._idle else CallbackThread(name)
-        if thread.ident is None:
-            thread.start()
+        if self._idle:
+            return self._idle.pop()
+        thread = CallbackThread(name)
+        thread.start()
         return thread
-
-    def replace(self, thread: CallbackThread, name: str) -> None:
-        """Close `thread`, whose job has ended, and keep a successor, which `take` starts."""
-        successor = CallbackThread(name)
-        successor.redis_clients = thread.redis_clients
-        thread.close()
-        self.put_back(successor)
 
     def put_back(self, thread: CallbackThread) -> None:
         """Keep `thread` until the current call of the bridge, such as `Queue.run`, has ended."""

@@ -69,27 +69,22 @@ def cache_backends(zk):
     assert seen == [("en-us", "UTC")] * 4
 
 
-def redis_clients(zk):
-    sys.modules["redis"] = Mock()
-    clients = []
-    prefixes = []
+def redis_connections(zk):
+    redis = sys.modules["redis"] = Mock()
+    redis.ConnectionPool.from_url.side_effect = lambda *_, **__: Mock()
+    pools = []
 
     def work():
-        backend = caches["redis"]
-        clients.append(backend._cache)
-        prefixes.append(backend.key_prefix)
-        backend.key_prefix = "acme"
-        if len(clients) == 4:
-            caches.settings["redis"]["LOCATION"] = "redis://localhost/2"
+        pools.append(caches["redis"]._cache._get_connection_pool(write=True))
+        pools[-1].disconnect.assert_not_called()
 
-    run_items(zk, work, [b"ok", b"fail", b"ok", b"fail", b"ok"])
-    assert prefixes == [""] * 5
-    assert clients[:4] == [clients[0]] * 4
-    assert clients[4] is not clients[0]
+    run_items(zk, work, [b"ok", b"fail", b"ok"])
+    wait_until(lambda: all(pool.disconnect.called for pool in pools), "the closing of the connections")
+    for pool in pools:
+        pool.disconnect.assert_called_once_with(inuse_connections=False)
 
 
 def hung_thread(zk):
-    sys.modules["redis"] = Mock()
     queue = Queue(zk, "/mail", tries=1)
     queue.put_all([b"ok", b"hang", b"last"])
     may_return = threading.Event()
@@ -101,7 +96,7 @@ def hung_thread(zk):
         if item.data == b"last":
             has_hung.wait(WAIT_SECONDS)
             queue.stop()
-        backends[item.data] = caches["redis"]._cache
+        backends[item.data] = caches["default"]
         used.append(query())
         if item.data == b"hang":
             has_hung.set()

@@ -1,4 +1,4 @@
-"""The threads of a worker close Django's database connections, and reuse only its Redis clients."""
+"""The threads of a worker close Django's connections, and an item inherits no cache backend."""
 
 import os
 import subprocess
@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.bridge.django_state import RedisClients, close_database_connections
+from coord.bridge.django_state import close_database_connections, close_redis_connections
 from tests.support.waiting import WAIT_SECONDS
 
 
@@ -18,7 +18,7 @@ from tests.support.waiting import WAIT_SECONDS
     [
         "database_connections",
         "cache_backends",
-        "redis_clients",
+        "redis_connections",
         "hung_thread",
         "failure_while_closing",
         "shared_connection",
@@ -53,5 +53,5 @@ def test_django_is_not_used_until_it_is_configured(monkeypatch):
     monkeypatch.setitem(sys.modules, "django.db", SimpleNamespace(connections=Handler()))
     monkeypatch.setitem(sys.modules, "django.core.cache", SimpleNamespace(caches=Handler()))
     close_database_connections()
-    RedisClients().take_from_context()
+    close_redis_connections()
     assert uses == []

@@ -6,13 +6,13 @@ deadline.
 
 from __future__ import annotations
 
-import time
 from math import inf
 
 import trio
 from trio.testing import MockClock
 
 from coord.internal.values import Duration, seconds_of
+from coord.internal.wall_time import unix_time
 
 
 async def advance(seconds: Duration) -> None:
@@ -52,7 +52,7 @@ class WallClock:
     """A wall clock that advances with this loop's clock."""
 
     def __init__(self) -> None:
-        self._ahead = time.time() - trio.current_time()  # the offset from trio's clock, in seconds
+        self._ahead = unix_time() - trio.current_time()  # the offset from trio's clock, in seconds
 
     def __call__(self) -> float:
         """Return the Unix time in seconds."""

@@ -15,8 +15,6 @@ from __future__ import annotations
 import json
 import logging
 import random
-import sys
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
@@ -33,6 +31,7 @@ from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
 from coord.internal.run_outcomes import INTERRUPTED, RUNNING, SKIPPED
 from coord.internal.tasks import background_task
+from coord.internal.wall_time import unix_time
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.exit_status import RECORD_SECONDS, call_job, is_deliberate_exit, is_successful_exit
 from coord.recipes.base.fence import FencedTransaction
@@ -64,19 +63,10 @@ logger = logging.getLogger("recipes")
 SKEW_SECONDS_MAX: Final = 30
 """A worker whose clock differs from the server's by more than this starts no jobs."""
 
-_virtual_time_origin: Final[trio.lowlevel.RunVar[float]] = trio.lowlevel.RunVar(
-    "the time of day at which virtual time began"
-)
-
 
 def time_of_day() -> datetime:
     """Return the current time. In virtual time, as in tests, it moves with trio's clock."""
-    testing = sys.modules.get("trio.testing")
-    if testing is None or not isinstance(trio.lowlevel.current_clock(), testing.MockClock):
-        return datetime.now(UTC)
-    started = _virtual_time_origin.get(time.time() - trio.current_time())
-    _virtual_time_origin.set(started)
-    return datetime.fromtimestamp(started + trio.current_time(), UTC)
+    return datetime.fromtimestamp(unix_time(), UTC)
 
 
 class WorkerClock:

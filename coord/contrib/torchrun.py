@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from datetime import timedelta
+from functools import partial
 from typing import Any, Final, TypeVar
 from uuid import uuid4
 
@@ -30,7 +31,7 @@ from torch.distributed.elastic.rendezvous import (
 from torch.distributed.elastic.rendezvous.dynamic_rendezvous import RendezvousBackend, create_handler
 
 from coord import BadVersion, NoAuth, NodeExists, NoNode
-from coord.blocking import Client, Lock, Party, TooSlowError, connect, fail_after
+from coord.blocking import Client, Lock, Party, TooSlowError, connect, fail_after, move_on_after
 from coord.client.environment import ACCESS_VARIABLES, options_from_environment
 from coord.contrib.configured_server import configured_server, environment_applies_to, with_preference
 from coord.internal.retry import Retry
@@ -42,6 +43,7 @@ logger = logging.getLogger("coord.contrib")
 T = TypeVar("T")
 
 RUNS: Final = "/torchrun"  # the parent znode of all runs
+DEFAULT_RUN_ID: Final = "none"  # what torchrun passes without --rdzv-id
 REQUEST_SECONDS: Final = 60.0
 """How long an agent waits for coord before its run fails."""
 RETENTION_SECONDS: Final = 7 * 24 * 3600.0
@@ -56,23 +58,36 @@ def backend() -> Callable[[RendezvousParameters], RendezvousHandler]:
 def _join_run(params: RendezvousParameters) -> RendezvousHandler:
     # By default, PyTorch keeps a store on the first host, and other hosts still use it after that host fails.
     os.environ.setdefault("TORCH_DISABLE_SHARE_RDZV_TCP_STORE", "1")
+    if params.run_id == DEFAULT_RUN_ID:
+        warn(
+            logger,
+            "all jobs without --rdzv-id share the id %r, so their hosts join one rendezvous; "
+            "give each job its own --rdzv-id",
+            params.run_id,
+        )
     server = configured_server(params.endpoint, "--rdzv-endpoint")
     timeout = float(params.get("session_timeout", 10))
-    zk = connect(server, timeout=timeout, **with_preference(server, _access_options(server))).start()
-    zk.ensure_chroot()
+    options = with_preference(server, _access_options(server))
+    zk = _with_retries(lambda: connect(server, timeout=timeout, **options).start())
+    _with_retries(zk.ensure_chroot)
     run = f"{RUNS}/{znode_name(params.run_id)}"
-    agents, membership = Party(zk, f"{run}/agents"), ExitStack()
+    membership = ExitStack()
+    _while_available(zk, lambda: _join_agents(zk, run, membership))
+    _delete_old_runs(zk)
+    return create_handler(
+        CoordStore(zk, f"{run}/store", membership), CoordBackend(zk, f"{run}/state"), params
+    )
+
+
+def _join_agents(zk: Client, run: str, membership: ExitStack) -> None:
+    agents = Party(zk, f"{run}/agents")
     with Lock(zk, f"{run}/lock"):
         if not agents.members():  # any existing state is from an earlier run with this id
             for part in ("state", "store"):
                 with suppress(NoNode):
                     zk.delete_recursive(f"{run}/{part}")
-        membership.enter_context(agents.join(f"{socket.gethostname()} {os.getpid()}".encode()))
         zk.ensure_path(f"{run}/store")
-    _delete_old_runs(zk)
-    return create_handler(
-        CoordStore(zk, f"{run}/store", membership), CoordBackend(zk, f"{run}/state"), params
-    )
+        membership.enter_context(agents.join(f"{socket.gethostname()} {os.getpid()}".encode()))
 
 
 def _access_options(server: str) -> dict[str, Any]:
@@ -91,9 +106,9 @@ def _access_options(server: str) -> dict[str, Any]:
 
 def _delete_old_runs(zk: Client) -> None:
     with suppress(NoAuth):
-        for name in zk.children(RUNS):
+        for name in _with_retries(lambda: zk.children(RUNS)):
             with suppress(NoNode, NoAuth):  # it may be another team's run
-                _delete_if_old(zk, f"{RUNS}/{name}")
+                _while_available(zk, partial(_delete_if_old, zk, f"{RUNS}/{name}"))
 
 
 def _delete_if_old(zk: Client, run: str) -> None:
@@ -212,3 +227,13 @@ def _with_retries(request: Callable[[], T]) -> T:
                     return request()
     except TooSlowError as error:
         raise RendezvousConnectionError(str(error)) from error
+
+
+def _while_available(zk: Client, step: Callable[[], None]) -> None:
+    """Run `step`, which may take long and must be safe to restart. Raises PyTorch's own error if coord is
+    unavailable for too long, but not if the step is only slow, as when many agents queue for a lock."""
+    while True:
+        with move_on_after(REQUEST_SECONDS):
+            step()
+            return
+        _with_retries(lambda: zk.sync("/"))

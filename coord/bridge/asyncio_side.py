@@ -59,7 +59,7 @@ from coord.bridge.proxy import (
     take_unread,
 )
 from coord.internal.callbacks import NotStarted, call_async, check_async
-from coord.internal.proxy_markers import is_grant_holder
+from coord.internal.proxy_markers import is_grant_holder, is_job_run
 from coord.internal.usage_hints import WITH_HINT
 from coord.recipes.base.exit_status import is_deliberate_exit
 
@@ -402,6 +402,7 @@ class _AsyncioCallback(AwaitedCallback):
         self._task: asyncio.Task[Any] | None = None
         self._repeated_cancel: RepeatedCancel | None = None
         self._has_item = grant_of_item(args) is not None
+        self._has_job_run = any(is_job_run(getattr(argument, "_real", None)) for argument in args)
         self._was_cut = False  # whether the task was still running when it was cancelled
         self._exit: SystemExit | None = None
 
@@ -423,7 +424,10 @@ class _AsyncioCallback(AwaitedCallback):
         assert self._task is not None
         if cancelled is not None and (self._task.cancelled() or isinstance(self._task.exception(), Stopped)):
             raise cancelled
-        return self._outcome_of_item(cancelled) if self._has_item else self._task.result()
+        result = self._outcome_of_item(cancelled) if self._has_item else self._task.result()
+        if self._exit is not None:
+            raise self._exit
+        return result
 
     def _outcome_of_item(self, cancelled: BaseException | None) -> Any:
         assert self._task is not None
@@ -433,8 +437,6 @@ class _AsyncioCallback(AwaitedCallback):
             raise RuntimeError(f"{self.name} was cancelled, but not by coord") from error
         if cancelled is not None and self._was_cut:  # it has caught its cancellation, and may be incomplete
             raise cancelled
-        if self._exit is not None:
-            raise self._exit
         return result
 
     def stop(self) -> None:
@@ -453,9 +455,9 @@ class _AsyncioCallback(AwaitedCallback):
         try:
             return await call_async(self._fn, *self._args)
         except SystemExit as system_exit:
-            if not (self._has_item and is_deliberate_exit(system_exit)):
+            if not ((self._has_item or self._has_job_run) and is_deliberate_exit(system_exit)):
                 raise
-            self._exit = system_exit  # it is the item's outcome, but would end the event loop
+            self._exit = system_exit  # it is the outcome of the item or run, but would end the event loop
             return None
 
     def _cancel(self) -> None:

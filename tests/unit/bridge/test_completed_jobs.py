@@ -182,3 +182,48 @@ def test_a_thread_is_notified_when_it_exceeds_its_time_limit(zk: blocking.Client
         timetable.run()
     first = timetable.history("report")[-1]
     assert first.error == "TimeoutError: the run exceeded its time limit of 0.01 s"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("status", "outcome"), [(0, "done"), (3, "failed")])
+def test_an_exit_is_the_outcome_of_a_scheduled_job_in_asyncio(server: str, status: int, outcome: str) -> None:
+    async def main() -> list[str]:
+        async def work(_: object) -> None:
+            timetable.stop()
+            await asyncio.to_thread(sys.exit, status)
+
+        async with aio.connect(server, **NO_EXPIRY) as zk:
+            timetable = aio.Timetable(zk, "/jobs")
+            timetable.add("report", work, every=1)
+            await timetable.run()
+            return [entry.outcome for entry in await timetable.history("report")]
+
+    assert asyncio.run(main()) == [outcome]
+
+
+@pytest.mark.slow
+def test_the_exit_of_a_signal_handler_ends_an_asyncio_worker(server: str, zk: blocking.Client) -> None:
+    async def work(_: object) -> None:
+        signal.raise_signal(signal.SIGTERM)
+
+    async def main() -> None:
+        async with asyncio.timeout(WAIT_SECONDS), aio.connect(server, **NO_EXPIRY) as client:
+            timetable = aio.Timetable(client, "/jobs")
+            timetable.add("report", work, every=1)
+            await timetable.run()
+
+    with pytest.raises(SystemExit):
+        asyncio.run(main())
+    assert "done" not in [entry.outcome for entry in blocking.Timetable(zk, "/jobs").history("report")]
+
+
+def test_an_exit_in_a_turn_ends_an_asyncio_program(server: str) -> None:
+    async def work(_: object) -> None:
+        sys.exit(3)
+
+    async def main() -> None:
+        async with aio.connect(server, **NO_EXPIRY) as zk:
+            await aio.Once(zk, "/once").run(work, "today")
+
+    with pytest.raises(SystemExit, match="3"):
+        asyncio.run(main())

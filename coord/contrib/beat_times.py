@@ -67,7 +67,8 @@ def crontab_of(entry: Any) -> Crontab | None:
 def due_times_after_change(
     entry: Any, previous: Crontab, current: Crontab, changed_at: datetime, now: datetime
 ) -> list[datetime]:
-    """Like `due_times`, but without the times up to `changed_at` that the previous crontab lacks."""
+    """Like `due_times`, but without the times up to `changed_at` that the previous crontab lacks. If no
+    time remains although the previous crontab is overdue, all times count, so that its run is not lost."""
     last_run_at = maybe_make_aware(entry.last_run_at).astimezone(UTC)
     zone = _zone_of(entry)
     times: list[datetime] = []
@@ -77,6 +78,8 @@ def due_times_after_change(
         before = _shared_times(old, new, last_run_at, min(changed_at, now))
         after = _shared_times(new, new, max(changed_at, last_run_at), now)
         times = list(islice(chain(before, after), TIMES_MAX + 1))
+        if not times and any(_shared_times(old, old, last_run_at, now)):
+            times = list(islice(_shared_times(new, new, last_run_at, now), TIMES_MAX + 1))
     if len(times) > TIMES_MAX:
         times[-1] = now
     return times

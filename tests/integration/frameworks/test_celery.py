@@ -322,7 +322,7 @@ def test_a_changed_crontab_waits_for_its_next_time(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("hour", "expected"), [(9, []), ("9,10", ["09:00"])])
+@pytest.mark.parametrize(("hour", "expected"), [(9, ["08:00"]), ("9,10", ["09:00"])])
 def test_a_changed_time_zone_is_a_changed_crontab(
     make_app: MakeApp, hour: object, expected: list[str]
 ) -> None:
@@ -342,11 +342,17 @@ def test_a_changed_time_zone_is_a_changed_crontab(
         pytest.param(("9,10", 0), ("10,11", 0), 3600, [], id="past the deadline"),
         pytest.param((11, 15), ("*", "*"), None, ["11:15"], id="after 194 times of the new one"),
         pytest.param(("*", "*"), (11, 15), None, ["11:15"], id="after 194 times of the old one"),
-        pytest.param(("*", "0-59/2"), ("*", "1-59/2"), None, [], id="interleaved"),
+        pytest.param(("*", "0-59/2"), ("*", "1-59/2"), None, ["08:01"], id="interleaved"),
+        pytest.param((10, 0), (11, 0), None, ["11:00"], id="moved later"),
+        pytest.param((11, 0), (10, 0), None, ["10:00"], id="moved earlier"),
+        pytest.param((10, 0), (11, 0), 3600, ["11:00"], id="moved within the deadline"),
+        pytest.param((10, 0), (11, 0), 600, [], id="moved past the deadline"),
+        pytest.param((10, 0), (12, 0), None, [], id="moved into the future"),
+        pytest.param((12, 0), (10, 0), None, [], id="moved into the past"),
         pytest.param((10, "*/30"), ([10], "30,0"), None, ["10:00"], id="written differently"),
     ],
 )
-def test_a_changed_crontab_catches_up_on_the_times_that_both_have(
+def test_a_changed_crontab_catches_up_if_both_are_overdue(
     make_app: MakeApp, old: tuple, new: tuple, deadline: int | None, expected: list[str]
 ) -> None:
     clock = Clock("2026-12-19T08:00Z")

@@ -152,6 +152,8 @@ class OnceExecutor(BaseExecutor):
         self._options = {"end_with_process": False, **options}  # a job's subprocess may outlive us
         self._jobs: dict[str, _JobState] = {}
         self._ended: Future[None] | None = None
+        self._held_events: Events | None = None
+        """While `shutdown` waits: the events of the one-time jobs that it has kept from starting."""
 
     async def drain(self) -> None:
         """Start no more runs, and wait until the running jobs have ended and are recorded. Await it before
@@ -185,17 +187,27 @@ class OnceExecutor(BaseExecutor):
             self._check_all()
 
     def shutdown(self, wait: bool = True) -> None:
-        """Leave the waiting runs to other schedulers, and cancel coroutines. With `wait`, return when the
-        jobs have ended. A scheduler with an event loop waits only to record jobs that have already ended."""
+        """Leave the waiting runs to other schedulers, report the one-time jobs among them as missed, and
+        cancel coroutines. With `wait`, return when the jobs have ended. A scheduler with an event loop waits
+        only to record jobs that have already ended."""
         self._scheduler.remove_listener(self._on_event)
+        waits_for_jobs = wait and self._event_loop is None
+        # This thread holds the scheduler's locks, so a listener that needs them would block any other thread.
+        held_events: Events = []
+        self._held_events = held_events if waits_for_jobs else None
         ended = self._stop()
         attempts = [attempt for run in list(self._runs) if (attempt := run.attempt) is not None]
         for attempt in attempts:
             attempt.cancel()
-        if wait and self._event_loop is None:
-            ended.result()
-            self._thread.join()
-            self._pool.shutdown()
+        if waits_for_jobs:
+            try:
+                ended.result()
+                self._thread.join()
+                self._pool.shutdown()
+            finally:
+                self._held_events = None
+                for event in held_events:
+                    self._scheduler._dispatch_event(event)
             return
         self._pool.shutdown(wait=False)
         deadline = time.monotonic() + RECORD_SECONDS / 2
@@ -216,7 +228,7 @@ class OnceExecutor(BaseExecutor):
         runs = [_Run(job, state, run_time) for run_time in run_times]
         with self._lock:
             if self._ended is not None:
-                self._log_abandoned(runs[-1])
+                self._abandon(runs[-1])
                 return
             running = [run for run in list(self._runs) if run.job.id == job.id and run.is_running]
             if sum(not run.due.manual or runs[0].due.manual for run in running) >= job.max_instances:
@@ -317,10 +329,25 @@ class OnceExecutor(BaseExecutor):
             events.JobExecutionEvent(*arguments, exception=error, traceback=trace)
         )
 
-    def _log_abandoned(self, run: _Run) -> None:
-        self._logger.warning(
-            "shutting down: leaving the run of %s at %s to other schedulers", run.job.name, run.run_time
-        )
+    def _abandon(self, run: _Run) -> None:
+        """Report a run that the shutdown has ended. A one-time job may have no other scheduler, so it counts
+        as missed unless it already has an outcome."""
+        if run.due.znode != DATES or run.events:
+            self._logger.warning(
+                "shutting down: leaving the run of %s at %s to other schedulers", run.job.name, run.run_time
+            )
+            return
+        event = self._log_missed(run, "the scheduler was shut down")
+        if (held_events := self._held_events) is not None:
+            held_events.append(event)
+        else:
+            self._scheduler._dispatch_event(event)
+
+    def _log_missed(self, run: _Run, reason: str) -> Any:
+        """Log a missed run, and return the event for the listeners."""
+        job = run.job
+        self._logger.warning("skipped the run of %s at %s: %s", job.name, run.run_time, reason)
+        return events.JobExecutionEvent(events.EVENT_JOB_MISSED, job.id, job._jobstore_alias, run.run_time)
 
     # -- in the executor's event loop -----------------------------------------------------------------
 
@@ -361,7 +388,7 @@ class OnceExecutor(BaseExecutor):
     def _finish(self, run: _Run, task: asyncio.Task[None]) -> None:
         del self._runs[run]
         if task.cancelled():
-            self._log_abandoned(run)
+            self._abandon(run)
         elif (error := task.exception()) is not None:
             self._report(run.job, run.run_time, error)
         self._run_job_success(run.job.id, run.events)
@@ -385,7 +412,7 @@ class OnceExecutor(BaseExecutor):
             try_turn = self._try_date_turn if run.due.znode == DATES else self._try_turn
             while not await try_turn(zk, run, delay_before):
                 if self._ended is not None:
-                    return self._log_abandoned(run)
+                    return self._abandon(run)
         return None
 
     async def _try_date_turn(self, zk: aio.Client, run: _Run, delay_before: float) -> bool:
@@ -482,10 +509,7 @@ class OnceExecutor(BaseExecutor):
         return outcome
 
     def _miss(self, run: _Run, reason: str) -> None:
-        job = run.job
-        self._logger.warning("skipped the run of %s at %s: %s", job.name, run.run_time, reason)
-        arguments = events.EVENT_JOB_MISSED, job.id, job._jobstore_alias, run.run_time
-        run.events.append(events.JobExecutionEvent(*arguments))
+        run.events.append(self._log_missed(run, reason))
         self._skip(run.due, reason)
 
     def _skip(self, due: DueTime, reason: str) -> None:

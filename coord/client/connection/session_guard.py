@@ -303,7 +303,7 @@ _instrument: Final = trio.lowlevel.RunVar[_SuspensionInstrument | None]("suspens
 
 @internal_members(
     "refresh", "end", "is_confirmed", "prepare_confirm", "report_losses", "mark_expired",
-    "is_responsive", "note_silence", "silent_seconds", "is_moving", "has_immediate_guards",
+    "is_responsive", "note_silence", "silent_seconds", "is_moving", "has_immediate_guards", "connected_at",
 )  # fmt: skip
 class LiveSession:
     """The client's current session. A client keeps the same object for its whole life: when a session
@@ -385,6 +385,11 @@ class LiveSession:
             self._queried_until = trio.current_time() + self.timeout
             self._request_checks()
         return self._core.lease.valid_until
+
+    @property
+    def connected_at(self) -> float:
+        """When the current or latest connection began, on trio's clock."""
+        return self._core.attached_at
 
     def is_responsive(self) -> bool:
         """Whether a brief wait for a reply is worthwhile: the client is connected, and the server has sent

@@ -388,6 +388,11 @@ class Session:
         self.lease.pinged_at = now
         self._outbox.append(PING_FRAME)
 
+    @property
+    def attached_at(self) -> float:
+        """When the handshake of the current or latest connection began."""
+        return self._attached_at
+
     def add_suspended_time(self, seconds: float) -> None:
         """Account for `seconds` of system suspend, which the caller's clock has not counted."""
         self.lease.add_suspended_time(seconds)

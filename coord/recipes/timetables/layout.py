@@ -8,6 +8,7 @@ Unknown top-level fields of the state are preserved. Those inside a record or a 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple, Self
 
@@ -102,6 +103,20 @@ class Command(NamedTuple):
     at_ms: int
 
 
+class Replacement(NamedTuple):
+    """Another schedule has taken the place of this one. It is stored as a JSON list."""
+
+    by: str
+    since_s: int
+    periods: tuple[tuple[int, int], ...] = ()
+    """A worker of the other schedule was running at each scheduled time after a begin, and up to its end."""
+
+    @classmethod
+    def of(cls, by: object, since: object, periods: list[list[object]], *_later_versions: object) -> Self:
+        checked = tuple((_check_int(begin), _check_int(end)) for begin, end in periods)
+        return cls(str(by), _check_int(since), checked)
+
+
 class Cursor(NamedTuple):
     """How far the workers have processed one schedule. It is stored as a JSON list."""
 
@@ -111,12 +126,19 @@ class Cursor(NamedTuple):
     """The scheduled times that still have to run, in order."""
     since_s: int = 0
     """When the schedule was introduced. Earlier scheduled times belong to other schedules."""
+    replacement: Replacement | None = None
+    """It is not stored if it is None."""
 
     @classmethod
     def of(
-        cls, evaluated: object, backlog: list[object], since: object = 0, *_later_versions: object
+        cls, evaluated: object, backlog: list[object], since: object = 0, fourth: object = None, *_: object
     ) -> Self:
-        return cls(_check_int(evaluated), tuple(map(_check_int, backlog)), _check_int(since))
+        """Further elements come from later versions. Without a valid `Replacement`, no time is skipped."""
+        cursor = cls(_check_int(evaluated), tuple(map(_check_int, backlog)), _check_int(since))
+        if isinstance(fourth, list):
+            with suppress(TypeError, ValueError):
+                return cursor._replace(replacement=Replacement.of(*fourth))
+        return cursor
 
 
 class JobState(NamedTuple):
@@ -143,6 +165,10 @@ class JobState(NamedTuple):
     def encode(self) -> bytes:
         fields = {**self.others, **self._asdict()}
         del fields["others"]
+        fields["schedules"] = {
+            text: cursor[:-1] if cursor.replacement is None else cursor
+            for text, cursor in self.schedules.items()
+        }
         if self.once_run is None:
             del fields["once_run"]
         for name in ("run", "last", "asked", "paused"):

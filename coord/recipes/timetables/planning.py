@@ -12,13 +12,18 @@ requests a manual one, and `troubles` counts the records that are not `DONE`.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
 from math import inf
 from typing import Final, NamedTuple
 
 from coord.internal.run_outcomes import DONE, ERROR_MAX, FAILED, INTERRUPTED, RUNNING, SKIPPED, WAITING
 from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
-from coord.recipes.timetables.schedules import NEVER, Schedule, latest_due_times, parse_schedule
+from coord.recipes.timetables.replacement import (
+    end_replacement,
+    record_presence,
+    replace_schedules,
+    replaced_times,
+)
+from coord.recipes.timetables.schedules import NEVER, Schedule, known_schedule, latest_due_times
 
 LATE_SECONDS: Final = 60
 """A scheduled time that starts within this many seconds counts as late, not as missed."""
@@ -32,8 +37,6 @@ REFRESH_SECONDS: Final = FORGOTTEN_SECONDS // 2
 """An idle worker moves its cursor past a time that another schedule handled this long ago."""
 LONGEST_PAUSE_MS: Final = 600_000
 """The maximum backoff between two attempts."""
-
-_known_schedule = lru_cache(maxsize=100)(parse_schedule)
 
 
 class Job(NamedTuple):
@@ -51,6 +54,10 @@ class Job(NamedTuple):
     time_limit: float = inf
     is_coord_once: bool = False
     """Whether the worker is `coord once`, which exits after one scheduled time and serves no manual runs."""
+    started_s: int = 0
+    """When the worker has started. It is 0 for `coord once`, as is the next field."""
+    connected_s: int = 0
+    """Since when the worker has been running and connected, without an interruption."""
 
 
 class Idle(NamedTuple):
@@ -86,17 +93,21 @@ def next_step(state: JobState, job: Job, now_ms: int) -> Idle | Step:
 
 
 def _plan(state: JobState, job: Job, now_ms: int) -> Idle | Step:
+    """First apply what the worker has seen of other schedules. That is written even if the job is idle."""
     now = now_ms // 1000
-    since = now if job.since is None else min(job.since, now)
-    forgotten = state.schedules.keys() - _active_schedules(state.schedules, now).keys()
-    if (own := state.schedules.get(job.schedule.text)) is not None and own.evaluated_s >= since:
-        forgotten.discard(job.schedule.text)  # a new cursor would be no later, and be forgotten again
-    for text in forgotten:
-        backlog = state.schedules[text].backlog
-        others = {key: cursor for key, cursor in state.schedules.items() if key != text}
-        state = state._replace(schedules=others)
-        if backlog:
-            return _skip(state, backlog[0], backlog[-1], "the schedule was replaced", now_ms)
+    updated, backlog = _forget_schedules(state, job, now)
+    if backlog:
+        return _skip(updated, min(backlog), max(backlog), "the schedule was replaced", now_ms)
+    if job.is_coord_once:
+        return _plan_run(updated, job, now_ms)
+    if state.paused is None:
+        updated = record_presence(updated, job.schedule.text, job.connected_s, now)
+    step = _plan_run(updated, job, now_ms)
+    return Step(updated) if isinstance(step, Idle) and updated != state else step
+
+
+def _plan_run(state: JobState, job: Job, now_ms: int) -> Idle | Step:
+    now = now_ms // 1000
     if state.run is not None:
         if state.run.written:
             return _finish(state, state.run._replace(outcome=DONE))
@@ -111,16 +122,25 @@ def _plan(state: JobState, job: Job, now_ms: int) -> Idle | Step:
         return _begin(state._replace(asked=None), manual_run)
     cursor = state.schedules.get(job.schedule.text)
     if cursor is None:
+        if not job.is_coord_once:
+            state = replace_schedules(state, state.schedules, job.schedule.text, now)
+        since = _since(job, now)
         return Step(_with_cursor(state, job, Cursor(since, since_s=since)))
     if state.paused is not None:
         return Idle(job.schedule.after(now) * 1000)
-    for until, keep, reason in _periods(state, job, cursor.evaluated_s, now):
+    return _plan_scheduled_run(state, job, cursor, now_ms)
+
+
+def _plan_scheduled_run(state: JobState, job: Job, cursor: Cursor, now_ms: int) -> Idle | Step:
+    """Evaluate the times up to now, record those that are skipped, and then begin the first of the others."""
+    now = now_ms // 1000
+    for until, keep, reason in _periods(state.last, job, cursor.evaluated_s, now):
         first = job.schedule.after(cursor.evaluated_s)
         due_times = latest_due_times(job.schedule, cursor.evaluated_s, until, keep + 1)
         kept = due_times[len(due_times) > keep :]  # the extra, oldest time ends the skipped range
         cursor = cursor._replace(evaluated_s=until, backlog=(*cursor.backlog, *kept))
         while len(due_times) > keep and first <= due_times[0]:
-            if not _is_done_elsewhere(state, job, first):
+            if not _is_done_elsewhere(state, first):
                 return _skip(_with_cursor(state, job, cursor), first, due_times[0], reason, now_ms)
             first = job.schedule.after(first)
     if excess := cursor.backlog[:-BACKLOG_MAX]:
@@ -129,24 +149,34 @@ def _plan(state: JobState, job: Job, now_ms: int) -> Idle | Step:
         state = _with_cursor(state, job, cursor._replace(backlog=cursor.backlog[count:]))
         reason = f"more than {BACKLOG_MAX} runs were waiting"
         return _skip(state, excess[0], excess[count - 1], reason, now_ms)
+    if replaced := replaced_times(state, cursor, job.started_s - job.late):
+        rest = cursor._replace(backlog=tuple(due for due in cursor.backlog if due not in replaced))
+        reason = "another schedule was in use"
+        return _skip(_with_cursor(state, job, rest), replaced[0], replaced[-1], reason, now_ms)
     for number, due in enumerate(cursor.backlog, 1):
-        if not _is_done_elsewhere(state, job, due):
-            rest = cursor._replace(backlog=cursor.backlog[number:])
-            return _begin(_with_cursor(state, job, rest), RunRecord(state.runs, due))
+        if not _is_done_elsewhere(state, due):
+            state = _with_cursor(state, job, cursor._replace(backlog=cursor.backlog[number:]))
+            state = end_replacement(state, job.schedule.text, job.started_s, now)
+            return _begin(state, RunRecord(state.runs, due))
+    if cursor.replacement is not None:
+        replaced_at = cursor.replacement.since_s
+        if replaced_at < job.started_s or replaced_at + FORGOTTEN_SECONDS < now:  # it is back, or it lasts
+            return Step(end_replacement(state, job.schedule.text, job.started_s, now))
     return Idle(job.schedule.after(cursor.evaluated_s) * 1000)
 
 
-def _periods(state: JobState, job: Job, begin: int, now: int) -> Iterator[tuple[int, int, str]]:
+def _since(job: Job, now: int) -> int:
+    return now if job.since is None else min(job.since, now)
+
+
+def _periods(last: RunRecord | None, job: Job, begin: int, now: int) -> Iterator[tuple[int, int, str]]:
     """Divide the time from `begin` to `now` into the periods before, during and after the last run.
 
     Yields the end of each period, how many of its latest scheduled times run, and why the others do not.
     The result must not depend on how often workers have checked the job since the last run.
     """
     missed = "no worker was available"
-    last = state.last
-    if _is_rolled_back(state, job, now):
-        yield (begin := now - job.late), 0, "another schedule was in use"
-    elif last is not None and 0 < (end := last.ended_ms // 1000) <= now:
+    if last is not None and 0 < (end := last.ended_ms // 1000) <= now:
         was_retried = last.failures > (last.outcome == FAILED)  # failed attempts count as part of the run
         if begin < (began := last.began_ms // 1000) and not was_retried:
             # The run had to wait, usually for the session of a dead worker to expire.
@@ -166,20 +196,35 @@ def _skip(state: JobState, first: int, last: int, reason: str, now_ms: int) -> S
     return Step(state._replace(runs=state.runs + 1, troubles=state.troubles + 1), ended=record)
 
 
-def _is_done_elsewhere(state: JobState, job: Job, due: int) -> bool:
-    """Whether workers with another schedule have already handled the same scheduled time."""
+def _is_done_elsewhere(state: JobState, due: int) -> bool:
+    """Whether the workers of any schedule have already handled this scheduled time."""
     if state.last is not None and state.last.due_s == due and not state.last.by:
         return True  # this works even if we cannot parse the other schedule
     for text, cursor in state.schedules.items():
-        if (
-            text != job.schedule.text
-            and cursor.since_s < due <= cursor.evaluated_s
-            and due not in cursor.backlog
-        ):
-            other = _known_schedule(text)
+        if cursor.since_s < due <= cursor.evaluated_s and due not in cursor.backlog:
+            other = known_schedule(text)
             if other is not None and other.has(due):
                 return True
     return False
+
+
+def _forget_schedules(state: JobState, job: Job, now: int) -> tuple[JobState, list[int]]:
+    """Return the state without the schedules that are no longer in use, and the times in their backlogs."""
+    forgotten = state.schedules.keys() - _active_schedules(state.schedules, now).keys()
+    if (own := state.schedules.get(job.schedule.text)) is not None and own.evaluated_s >= _since(job, now):
+        forgotten.discard(job.schedule.text)  # a new cursor would be no later, and be forgotten again
+    if not forgotten or now <= job.connected_s + FORGOTTEN_SECONDS:  # their workers may yet end an outage
+        return state, []
+    schedules = {
+        # Nothing will show any more which times a forgotten schedule has handled.
+        text: cursor._replace(
+            backlog=tuple(due for due in cursor.backlog if not _is_done_elsewhere(state, due))
+        )
+        for text, cursor in state.schedules.items()
+        if text not in forgotten
+    }
+    dropped = [due for text in forgotten for due in state.schedules[text].backlog]
+    return state._replace(schedules=schedules), dropped
 
 
 def _active_schedules(schedules: Mapping[str, Cursor], now: int = NEVER) -> Mapping[str, Cursor]:
@@ -191,7 +236,7 @@ def _active_schedules(schedules: Mapping[str, Cursor], now: int = NEVER) -> Mapp
 
 
 def _is_forgotten(text: str, cursor: Cursor, evaluated: int) -> bool:
-    schedule = _known_schedule(text)
+    schedule = known_schedule(text)
     due = cursor.evaluated_s if schedule is None else schedule.after(cursor.evaluated_s)
     return due + FORGOTTEN_SECONDS < evaluated
 
@@ -200,18 +245,7 @@ def _with_cursor(state: JobState, job: Job, cursor: Cursor) -> JobState:
     return state._replace(schedules={**state.schedules, job.schedule.text: cursor})
 
 
-# -- replaced schedules ---------------------------------------------------------------------------------
-
-
-def _is_rolled_back(state: JobState, job: Job, now: int) -> bool:
-    """Whether the last run belongs to a schedule that was introduced after this one was last used. A worker
-    that has only waited for that run would have continued within `job.late` seconds."""
-    last = state.last
-    if job.is_coord_once or last is None or last.by or last.ended_ms // 1000 >= now - job.late:
-        return False
-    evaluated = state.schedules[job.schedule.text].evaluated_s
-    others = _other_cursors(state, job).values()
-    return any(evaluated < cursor.since_s < last.due_s for cursor in others)
+# -- idle workers ---------------------------------------------------------------------------------------
 
 
 def advance_idle_cursor(state: JobState, job: Job, now_ms: int, *, is_starting: bool) -> Step | None:
@@ -228,7 +262,7 @@ def _pass_other_cursors(state: JobState, job: Job, now: int, is_starting: bool) 
     to_pass = [
         cursor.evaluated_s
         for text, cursor in _other_cursors(state, job).items()
-        if is_starting or _is_overdue(state, job, text, now)
+        if is_starting or _is_overdue(state, text, now)
     ]
     if not to_pass:
         return None
@@ -254,13 +288,13 @@ def _other_cursors(state: JobState, job: Job) -> dict[str, Cursor]:
     return {text: cursor for text, cursor in state.schedules.items() if text != job.schedule.text}
 
 
-def _is_overdue(state: JobState, job: Job, text: str, now: int) -> bool:
+def _is_overdue(state: JobState, text: str, now: int) -> bool:
     """Whether no worker has handled the latest time of the schedule `text`."""
-    schedule = _known_schedule(text)
+    schedule = known_schedule(text)
     if schedule is None:
         return False
     latest = latest_due_times(schedule, state.schedules[text].evaluated_s, now - 1, 1)
-    return bool(latest) and not _is_done_elsewhere(state, job._replace(schedule=schedule), latest[0])
+    return bool(latest) and not _is_done_elsewhere(state, latest[0])
 
 
 # -- the steps of a run ---------------------------------------------------------------------------------
@@ -335,7 +369,7 @@ def resume_job(state: JobState, command: Command) -> Step:
     now, pending = command.at_ms // 1000, list[int]()
     for text, cursor in _active_schedules(state.schedules, now).items():
         pending += cursor.backlog
-        if (schedule := _known_schedule(text)) is None:  # only the period is known
+        if (schedule := known_schedule(text)) is None:  # only the period is known
             pending += [cursor.evaluated_s + 1, now] if cursor.evaluated_s < now else []
         elif latest := latest_due_times(schedule, cursor.evaluated_s, now, 1):
             pending += [schedule.after(cursor.evaluated_s), *latest]
@@ -360,7 +394,7 @@ def is_settled(state: JobState, job: Job, due: int) -> bool:
         return False
     cursor = state.schedules.get(job.schedule.text)
     is_decided = cursor is not None and due <= cursor.evaluated_s and due not in cursor.backlog
-    return is_decided or _is_done_elsewhere(state, job, due)
+    return is_decided or _is_done_elsewhere(state, due)
 
 
 def is_run_by_coord_once(state: JobState) -> bool:
@@ -384,7 +418,7 @@ def due_next(state: JobState, now_ms: int) -> int | None:
     next_times = [
         (cursor.evaluated_s, schedule.after(cursor.evaluated_s))
         for text, cursor in _active_schedules(state.schedules).items()
-        if (schedule := _known_schedule(text))
+        if (schedule := known_schedule(text))
     ]
     if not next_times or state.paused is not None:
         return None

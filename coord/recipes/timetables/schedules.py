@@ -15,7 +15,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta, tzinfo
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -232,3 +232,7 @@ def latest_due_times(schedule: Schedule, after: int, until: int, count: int) -> 
             return due_times[-count:]
         span *= 4
     return []
+
+
+known_schedule: Final = lru_cache(maxsize=100)(parse_schedule)
+"""Like `parse_schedule`, for the few texts that a worker sees again and again."""

@@ -179,9 +179,11 @@ class JobWorker:
         self._serving = trio.CancelScope()
         self._has_claim = False
         self._is_starting = True
+        self._serves_since: float | None = None  # on trio's clock
 
     async def serve(self) -> None:
         """Run the job whenever it is due, until the worker is stopped."""
+        self._serves_since = trio.current_time()
         with trio.CancelScope() as self._serving:
             while not self._worker.is_stopped:
                 try:
@@ -250,7 +252,14 @@ class JobWorker:
     def _next(self, state: JobState, now_ms: int) -> Idle | Step:
         # A dead worker's claim blocks the job until its session ends. That delay must not cause a miss.
         late = max(self._job.late, round(2 * self._zk.session.timeout))
-        step = next_step(state, self._job._replace(late=late), now_ms)
+        job = self._job._replace(late=late)
+        if self._serves_since is not None:
+            offset = now_ms / 1000 - trio.current_time()
+            connected_at = max(self._serves_since, self._zk.session.connected_at)
+            job = job._replace(
+                started_s=int(self._serves_since + offset), connected_s=int(connected_at + offset)
+            )
+        step = next_step(state, job, now_ms)
         if isinstance(step, Idle):
             step = advance_idle_cursor(state, self._job, now_ms, is_starting=self._is_starting) or step
         if isinstance(step, Idle):

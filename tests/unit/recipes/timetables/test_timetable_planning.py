@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
+from coord.recipes.timetables.layout import Command, Cursor, JobState, Replacement, RunRecord
 from coord.recipes.timetables.planning import (
     BACKLOG_MAX,
     Idle,
@@ -526,6 +526,45 @@ def test_the_backlog_of_a_replaced_schedule_is_recorded() -> None:
     assert server.skips()[-1] == (120, 180, "the schedule was replaced")
 
 
+def test_a_time_in_the_backlog_does_not_run_again_once_its_schedule_is_forgotten() -> None:
+    old = job(schedule=schedule_from(every=1200))
+    hourly = job(schedule=schedule_from(every=3600))
+    server = Server(old)
+    server.look(hourly)
+    for _ in range(4):
+        server.now += 1200
+        server.do_all(old)
+    server.now = NOON + 3.5 * 3600
+    assert server.do_all(hourly) == [180]
+
+
+def test_a_rollback_leaves_a_time_in_the_other_backlog_to_run() -> None:
+    old = job(schedule=schedule_from(every=3600))
+    new = job(schedule=schedule_from(every=1200), overrun=3)
+    server = Server(old)
+    server.now += 60
+    server.look(new)
+    server.now = NOON + 1200
+    assert server.look(new)
+    server.now = NOON + 3900
+    server.end()
+    assert server.look(new)
+    server.end()
+    server.now += 300
+    assert server.do_all(old._replace(started_s=int(server.now))) == [60]
+
+
+def test_an_idle_worker_records_a_frequent_schedule_every_ten_minutes() -> None:
+    server = Server(OLD)
+    monthly = job(schedule=schedule_from(cron="@monthly"))
+    states = set()
+    for _ in range(60):
+        server.now += 60
+        assert server.look(monthly) is None
+        states.add(server.state.encode())
+    assert len(states) == 7
+
+
 def test_times_that_another_schedule_has_run_are_not_recorded_as_skipped() -> None:
     server, same = Server(OLD), job(schedule=schedule_from(cron="* * * * *"))
     server.look(same)
@@ -661,6 +700,14 @@ def test_cursors_of_other_versions_are_read() -> None:
     for stored, since in ((b"[9, [8]]", 0), (b'[9, [8], 7, "later"]', 7)):
         found = JobState.decode(data.replace(b"[9, [8], 7]", stored), "/jobs/report")
         assert found.schedules == {"every 60": Cursor(9, (8,), since)}
+
+
+def test_a_replacement_is_a_fourth_element() -> None:
+    state = JobState(schedules={"every 60": Cursor(9, (8,), 7, Replacement("every 90", 10, ((10, 70),)))})
+    assert b'[9, [8], 7, ["every 90", 10, [[10, 70]]]]' in state.encode()
+    assert JobState.decode(state.encode(), "/jobs/report") == state
+    damaged = JobState.decode(state.encode().replace(b"10, 70", b"10"), "/jobs/report")
+    assert damaged.schedules == {"every 60": Cursor(9, (8,), 7)}
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from coord import Client
 from coord.recipes import Timetable
 from coord.recipes.timetables.worker import time_of_day
 from coord.testing import embedded_server
+from tests.support.proxy import open_proxy
 from tests.unit.recipes.timetables.test_timetable import PATH, Log, timetable, working
 
 pytestmark = pytest.mark.slow
@@ -108,6 +109,49 @@ async def test_a_rollback_catches_up_if_the_other_schedule_has_not_run_the_job(j
     await job.serve(job.worker(600), until=90)
     await job.serve(job.worker(10), until=91)
     assert job.runs == [10]
+
+
+async def test_a_rollback_catches_up_on_the_times_after_the_other_worker_has_gone(job: Deployment) -> None:
+    await job.serve(job.worker(10, 30), until=1)
+    await job.serve(job.worker(5), until=20)
+    await job.sleep_until(50)
+    await job.serve(job.worker(10, 30), until=51)
+    assert job.runs == [5, 30]
+
+
+async def test_a_second_deployment_does_not_run_a_daily_job_twice(job: Deployment) -> None:
+    await job.serve(job.worker(10), until=1)
+    await job.serve(job.worker(20), until=2)
+    await job.serve(job.worker(10), until=40)
+    await job.serve(job.worker(20), until=41)
+    assert job.runs == [10]
+
+
+async def test_a_schedule_has_an_hour_to_return_from_an_outage(job: Deployment) -> None:
+    await job.serve(job.worker(5, 40), job.worker(5, 30), until=6)
+    await job.sleep_until(120)
+    async with working(job.worker(5, 40)):
+        await job.sleep_until(170)
+        await job.serve(job.worker(5, 30), until=171)
+    assert job.runs == [5, 40, 30]
+
+
+async def test_a_worker_without_a_connection_does_not_count_as_running(autojump_clock) -> None:
+    async with (
+        embedded_server(tick_time=30) as server,
+        open_proxy(server.connect_string) as proxy,
+        coord.connect(proxy.hosts, timeout=600) as zk,
+    ):
+        job = Deployment(zk)
+        await job.serve(job.worker(10), until=1)
+        async with working(job.worker(5)):
+            await job.sleep_until(8)
+            proxy.close()
+            await job.sleep_until(11)
+            proxy.reopen()
+            await job.sleep_until(40)
+        await job.serve(job.worker(10), until=41)
+        assert job.runs == [5, 10]
 
 
 async def test_a_worker_of_two_lasting_schedules_catches_up(job: Deployment) -> None:

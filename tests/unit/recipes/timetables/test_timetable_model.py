@@ -1,0 +1,235 @@
+"""The rules for changed schedules, in every small history of starts and stops.
+
+A history is a series of *phases*. In each of them, some of the schedules have a worker. The model knows when
+each worker was really running, and judges the planner's runs and records by that alone.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+from itertools import combinations
+from math import inf
+from typing import NamedTuple
+
+import pytest
+
+from coord.recipes.timetables.layout import JobState
+from coord.recipes.timetables.planning import (
+    LATE_SECONDS,
+    Idle,
+    Job,
+    advance_idle_cursor,
+    begin_run,
+    end_run,
+    next_step,
+)
+from coord.recipes.timetables.schedules import schedule_from
+
+MIDNIGHT = 1797984000
+MINUTE = 60
+HOUR = 3600
+GRID = 20 * MINUTE
+"""All scheduled times are multiples of this."""
+DURATIONS = (20 * MINUTE, 50 * MINUTE, 80 * MINUTE)
+"""Without or with an hourly time, and on both sides of the limits of half an hour and an hour."""
+OFFSETS = {"just after a time": 30, "between two times": 5 * MINUTE}
+"""When the phases begin: on both sides of the short delay, and of a worker's next poll."""
+STEPS_MAX = 50
+REPLACED = "another schedule was in use"
+
+
+def at(*minutes):
+    return schedule_from(at=[f"{minute // 60:02}:{minute % 60:02}" for minute in minutes])
+
+
+SCHEDULES = {
+    "hourly": [schedule_from(every=HOUR), at(*range(20, 500, 60))],
+    "shared times": [schedule_from(every=HOUR), schedule_from(every=GRID)],
+    "daily": [at(60), at(100)],
+    "three": [schedule_from(every=HOUR), at(80), schedule_from(every=2 * GRID)],
+}
+
+
+class Stay(NamedTuple):
+    """The time for which one worker was running."""
+
+    schedule: int
+    start: int
+    stop: float = inf
+
+
+class History:
+    def __init__(self, schedules, missed, now):
+        self.schedules = schedules
+        self.missed = missed
+        self.now = now
+        self.state = JobState()
+        self.stays = ()
+        self.runs = {}
+        """For each scheduled time that has run: the schedule, and when it ran."""
+        self.skips = {}
+        """The reason for each scheduled time that was skipped."""
+        self.are_lasting = False
+        """Whether all schedules have had workers together for an hour, and none can have been forgotten."""
+
+    def __repr__(self):
+        stays = [
+            (one.schedule, (one.start - MIDNIGHT) / 60, (one.stop - MIDNIGHT) / 60) for one in self.stays
+        ]
+        return f"<stays {stays}, in minutes, at {(self.now - MIDNIGHT) / 60}: {self.state}>"
+
+    def branch(self):
+        branch = copy(self)
+        branch.runs = dict(self.runs)
+        branch.skips = dict(self.skips)
+        return branch
+
+    @property
+    def workers(self):
+        return [stay for stay in self.stays if stay.stop == inf]
+
+    def times(self, schedule, after, until):
+        grid = range((int(after) // GRID + 1) * GRID, int(until) + 1, GRID)
+        return list(filter(self.schedules[schedule].has, grid))
+
+    # -- the workers ------------------------------------------------------------------------------------
+
+    def change_workers(self, schedules):
+        self.stays = tuple(
+            stay if stay.schedule in schedules else stay._replace(stop=min(stay.stop, self.now))
+            for stay in self.stays
+        )
+        for schedule in sorted(set(schedules) - {worker.schedule for worker in self.workers}):
+            self.now += 1
+            self.start(schedule)
+
+    def pass_time(self, end):
+        """A worker wakes at its own times, and polls within a minute after all others."""
+        for due in range((self.now // GRID + 1) * GRID, end, GRID):
+            self.now = due
+            for worker in self.workers:
+                if self.schedules[worker.schedule].has(due):
+                    assert not self.work(worker), f"a running worker has skipped a time: {self}"
+                    assert due in self.runs, f"a running worker has lost a time: {self}"
+            if due + MINUTE < end:
+                self.now = due + MINUTE
+                self.poll()
+        self.now = end - 2 * MINUTE if end % GRID > 2 * MINUTE else self.now
+        self.poll()
+        self.now = end
+        together = end - max((worker.start for worker in self.workers), default=end)
+        self.are_lasting |= len(self.workers) == len(self.schedules) and together > HOUR + GRID / 2
+
+    def poll(self):
+        before = self.state
+        for worker in self.workers:
+            assert not self.work(worker), f"an idle worker has added a record: {self}"
+        if len({stay.schedule for stay in self.stays}) == 1:
+            assert self.state == before, f"an idle worker of the only schedule has written: {self}"
+
+    def work(self, worker, *, is_starting=False):
+        """Do what `JobWorker` does until it is idle, and return the times that it has skipped."""
+        schedule = self.schedules[worker.schedule]
+        job = Job("report", schedule, missed=self.missed, started_s=worker.start, connected_s=worker.start)
+        now_ms = self.now * 1000
+        skips = {}
+        for _ in range(STEPS_MAX):
+            step = next_step(self.state, job, now_ms)
+            if isinstance(step, Idle):
+                step = advance_idle_cursor(self.state, job, now_ms, is_starting=is_starting)
+            if step is None:
+                skips = {due: reason for due, reason in skips.items() if due not in self.runs}
+                self.skips.update(skips)
+                return skips
+            self.state = step.state
+            if step.run is not None:
+                assert step.run.due_s not in self.runs, f"a time has run twice: {self}"
+                self.runs[step.run.due_s] = worker.schedule, self.now
+                self.state = end_run(begin_run(self.state, "me", now_ms), job, now_ms, None).state
+            elif (record := step.ended) is not None:
+                times = self.times(worker.schedule, record.due_s - 1, record.last_due_s)
+                skips.update(dict.fromkeys(times, record.error))
+        raise AssertionError(f"planning does not end: {self}")
+
+    # -- the properties ---------------------------------------------------------------------------------
+
+    def start(self, schedule):
+        earlier = [stay for stay in self.stays if stay.schedule == schedule]
+        others = [stay for stay in self.stays if stay.schedule != schedule]
+        before = self.branch()
+        self.stays += (Stay(schedule, self.now),)
+        skips = self.work(self.stays[-1], is_starting=True)
+        if not earlier:
+            assert not skips, f"a deployment has added a record: {self}"
+            assert self.runs == before.runs, f"a new schedule has caught up: {self}"
+            return
+        stop = earlier[-1].stop
+        missed = self.times(schedule, stop, self.now)
+        unhandled = [due for due in missed if due not in before.runs and due not in before.skips]
+        for due, reason in skips.items():
+            if reason == REPLACED:
+                assert self.was_served(others, due, due), f"{due} was skipped without a worker: {self}"
+                assert not self.are_lasting, f"a lasting schedule was replaced: {self}"
+        for due in self.replaced_times(stop, unhandled, before):
+            assert due not in self.runs, f"a rollback has caught up on {due}: {self}"
+        # The cursor may be up to half an hour behind a time that another schedule has run.
+        if any(min(stay.stop, self.now) - max(stay.start, stop - HOUR / 2) > HOUR for stay in others):
+            self.are_lasting = False
+            return  # the schedule may have been forgotten
+        for due in unhandled:
+            assert due in self.runs or due in self.skips, f"{due} has no outcome: {self}"
+            if due in missed[-self.missed :]:
+                assert due in self.runs or self.skips[due] == REPLACED, f"{due} has not run: {self}"
+
+    def was_served(self, stays, begin, end):
+        """Whether one of these workers was running in that period, and its schedule has run the job."""
+        have_run = {schedule for schedule, _ in self.runs.values()}
+        return any(stay.start <= begin and end < stay.stop and stay.schedule in have_run for stay in stays)
+
+    def replaced_times(self, stop, times, before):
+        """Return those of `times` that certainly must not run, because two schedules have taken turns."""
+        in_turns = all(first.stop < second.start for first, second in combinations(self.stays, 2))
+        if not in_turns or len({stay.schedule for stay in self.stays}) != 2:
+            return []
+        if not any(ran_at > stop for _, ran_at in before.runs.values()):
+            return []
+        since = [stay for stay in self.stays[:-1] if stay.start > stop]
+        late = [due for due in times if due < self.now - LATE_SECONDS]
+        return [due for due in late if self.was_served(since, due, due + MINUTE)]
+
+
+def explore(history, phases):
+    """Try every continuation with this many phases and one further start. Return the number of histories."""
+    numbers = range(len(history.schedules))
+    cases = 0
+    for size in range(0 if history.stays else 1, len(numbers) + 1):
+        for schedules in combinations(numbers, size):
+            begun = history.branch()
+            begun.change_workers(schedules)
+            cases += not phases
+            for seconds in DURATIONS if phases else ():
+                ended = begun.branch()
+                ended.pass_time(history.now + seconds)
+                cases += explore(ended, phases - 1)
+    return cases
+
+
+def check_all_histories(name, offset, missed, phases):
+    schedules = SCHEDULES[name]
+    cases = explore(History(schedules, missed, MIDNIGHT + OFFSETS[offset]), phases)
+    choices = 2 ** len(schedules)
+    assert cases == (choices - 1) * choices**phases * len(DURATIONS) ** phases
+
+
+def test_short_histories():
+    check_all_histories("hourly", "between two times", 1, phases=1)
+
+
+@pytest.mark.parametrize(
+    "depth", [pytest.param(0, marks=pytest.mark.slow), pytest.param(1, marks=pytest.mark.nightly)]
+)
+@pytest.mark.parametrize("missed", [1, 100])
+@pytest.mark.parametrize("offset", OFFSETS)
+@pytest.mark.parametrize("name", SCHEDULES)
+def test_all_histories(name, offset, missed, depth):
+    check_all_histories(name, offset, missed, phases=5 - len(SCHEDULES[name]) + depth)

@@ -6,6 +6,7 @@ A regular file is written under a temporary name, and renamed only when it is co
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
@@ -61,6 +62,16 @@ async def output_file(out: Output, file: str | None, *, mode: int = 0o666) -> As
             with suppress(OSError):
                 os.unlink(part)
         raise
+
+
+async def is_standard_output(file: str | None) -> bool:
+    """Whether `output_file` writes to standard output, which has other names too, such as /dev/stdout."""
+    if file is None:
+        return True
+    try:
+        return os.path.samestat(await trio.Path(file).stat(), os.fstat(sys.stdout.fileno()))
+    except (OSError, ValueError):  # the file is gone, or standard output has no descriptor
+        return False
 
 
 async def _names_descriptor(path: trio.Path) -> bool:

@@ -17,7 +17,7 @@ from coord import Client, CoordError, NoNode
 from coord.cli.command_line import cli, path_argument
 from coord.cli.completion import complete_path
 from coord.cli.job import Job, long_running, with_client
-from coord.cli.output_file import OWNER_ONLY, output_file
+from coord.cli.output_file import OWNER_ONLY, is_standard_output, output_file
 from coord.cli.user_state import import_secret
 from coord.internal.formatting import format_size
 from coord.tools.command_io import Output
@@ -94,11 +94,12 @@ def import_(file: str, **options: Any) -> Job:
 
     Reads FILE (- for standard input) and creates the znodes at PATH, or at their original path. The whole
     file is validated first. The import is not atomic: if it stops early, it reports how many znodes were
-    imported, and you can resume it with --on-conflict skip.
+    imported. To resume it, repeat the command: with --on-conflict replace if the first attempt used that
+    mode, and otherwise with --on-conflict skip.
 
     A parent whose ACL does not let everyone create children has an additional ACL entry for the user
-    coord-import until the import is complete. To resume below such a parent, repeat the command with
-    --on-conflict skip, as the same user, on the same machine and with the same connection string.
+    coord-import until the import is complete. To resume below such a parent, repeat the command as the same
+    user, on the same machine and with the same connection string.
     """
     source = ImportFile(file)
     job = with_client(import_resumably, source, **options)
@@ -144,7 +145,7 @@ async def export_subtree(
                 "would lock their owners out (export with the --auth of a user who has ADMIN permission)"
             )
         )
-    if file is not None:
+    if not await is_standard_output(file):
         out(Message(f"{exporter.writer.znodes} znodes exported to {file}"))
 
 

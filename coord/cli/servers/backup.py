@@ -11,7 +11,7 @@ from typing import Any, Final
 import trio
 
 from coord import Client, ConnectionLost, CoordError, NoAuth, OperationTimeout, ThrottledOp, Unimplemented
-from coord.cli.output_file import OWNER_ONLY, output_file
+from coord.cli.output_file import OWNER_ONLY, is_standard_output, output_file
 from coord.client.backup import BackupPull
 from coord.internal.formatting import format_size, local_time, utc_time
 from coord.state.snapshot_codec import SnapshotScanner
@@ -74,7 +74,7 @@ async def back_up(zk: Client, out: Output, *, file: str | None) -> None:
             result = await _pull(BackupPull(zk), out, file, write)
         except tuple(_EXPLANATIONS) as error:
             raise type(error)(_EXPLANATIONS[type(error)]) from None
-    out(Note(result.text()) if file is None else result)
+    out(Note(result.text()) if await is_standard_output(file) else result)
 
 
 async def _pull(pull: BackupPull, out: Output, file: str | None, write: Any) -> BackupResult:

@@ -4,8 +4,9 @@
 
 - The whole file is validated before anything is written. With ``--on-conflict fail``, the import also checks
   first that none of the znodes exists.
-- If an import ends early, `Output.progress` adds the number of finished znodes to its error, and
-  ``--on-conflict skip`` resumes it. After a connection loss, up to a few hundred more may exist.
+- If an import ends early, `Output.progress` adds the number of finished znodes to its error. After a
+  connection loss, up to a few hundred more may exist. Repeating the import resumes it, with ``skip`` in place
+  of ``--on-conflict fail``.
 - Each znode is created with its ACL, so it is never readable without permission. `TemporaryAcls` handles
   parents whose ACL would lock out the import itself.
 - A sequential znode keeps its name. Its parent's sequence counter is advanced past its number, so that new
@@ -88,7 +89,7 @@ async def import_subtree(
         restricted = () if open_acl or dry_run else source.restricted_parents
         parents = {_rebased(parent, source.root, root) for parent in restricted}
         password = None if secret is None else _password_for(secret, zk.hosts, root)
-        acls = TemporaryAcls(zk, out, parents, password)
+        acls = TemporaryAcls(zk, out, parents, password, on_conflict)
         fresh = await _is_fresh(zk, root)
         importer = Importer(zk, acls, on_conflict, fresh=fresh, dry_run=dry_run)
         if on_conflict == "fail" and not importer.fresh:
@@ -375,9 +376,12 @@ class TemporaryAcls:
     is used, and the entries are removed in any case.
     """
 
-    def __init__(self, zk: Client, out: Output, paths: Collection[str], password: str | None) -> None:
+    def __init__(
+        self, zk: Client, out: Output, paths: Collection[str], password: str | None, on_conflict: OnConflict
+    ) -> None:
         self._zk = zk
         self._out = out
+        self._mode_to_resume = "skip" if on_conflict == "fail" else on_conflict
         self._paths = paths
         self._is_resumable = password is not None
         self._password = password or secrets.token_hex(16)
@@ -417,7 +421,7 @@ class TemporaryAcls:
         if self._final:
             message = (
                 f"znodes that keep an ACL entry for the user {TEMPORARY_USER} until you resume the import "
-                f"with --on-conflict skip: {len(self._final)}"
+                f"with --on-conflict {self._mode_to_resume}: {len(self._final)}"
             )
             self._out(Note(message))
 

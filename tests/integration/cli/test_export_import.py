@@ -463,3 +463,23 @@ def test_a_redirected_descriptor_is_appended_to(app: Coord, file: Path) -> None:
         app(f"export -o {link} /app")
         print("later", file=redirected)
     assert file.read_text() == f"earlier\n{app('export /app')}later\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["/dev/stdout", "/dev/fd/1"])
+def test_an_export_to_standard_output_has_no_status_line(app: Coord, command: list[str], name: str) -> None:
+    exported = subprocess.run([*command, "export", "-o", name, "/app"], capture_output=True, check=True)
+    assert exported.stdout.decode() == app("export /app")
+
+
+@pytest.mark.slow
+def test_an_export_to_another_device_prints_its_status(app: Coord, command: list[str]) -> None:
+    exported = subprocess.run([*command, "export", "-o", os.devnull, "/app"], capture_output=True, check=True)
+    assert exported.stdout.decode() == f"4 znodes exported to {os.devnull}\n"
+
+
+@pytest.mark.slow
+def test_a_backup_to_standard_output_has_no_status_line(command: list[str]) -> None:
+    backup = subprocess.run([*command, "backup", "/dev/stdout"], capture_output=True, check=True)
+    assert b"znodes as of" not in backup.stdout
+    assert b"znodes as of" in backup.stderr

@@ -59,6 +59,20 @@ def test_the_same_user_resumes_an_import(
     assert ok(f"{owner} getAcl {root}") == ok(f"{owner} getAcl {root}/child")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("first", "advised"), [("fail", "skip"), ("skip", "skip"), ("replace", "replace")])
+def test_the_advised_mode_completes_the_import(
+    run: Run, ok: Coord, tmp_path: Path, root: str, first: str, advised: str
+) -> None:
+    file = tmp_path / "export"
+    file.write_text(export_with_one_child(READ_ONLY, is_valid=False))
+    stopped = run(f"import --on-conflict {first} {file} {root}")
+    assert f"resume the import with --on-conflict {advised}:" in stopped.err
+    file.write_text(export_with_one_child(READ_ONLY))
+    assert "1 created" in ok(f"import --on-conflict {advised} {file} {root}")
+    assert "coord-import" not in ok(f"getAcl {root}")
+
+
 def test_another_user_cannot_resume_an_import(
     run: Run, tmp_path: Path, root: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

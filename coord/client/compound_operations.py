@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 
 import trio
 
+from coord.client.observer import expecting
 from coord.client.operations import GetChildren, GetData, Operations, ReadResult, SingleRequest
 from coord.client.protocol.calls import Call
 from coord.client.protocol.requests import Chroot, checked_server_path
@@ -67,7 +68,8 @@ async def read_many(
     while (done := len(results)) < len(reads):
         if singly:
             chunk = reads[done : done + READS_IN_FLIGHT]
-            await _pipeline([_read_request(zk, read, watch) for read in chunk], results.append)
+            with expecting(zk, NoNode):
+                await _pipeline([_read_request(zk, read, watch) for read in chunk], results.append)
             continue
         starts = range(done, min(len(reads), done + batch * BATCHES_IN_FLIGHT), batch)
         requests = [zk._multi_read(reads[start : start + batch]) for start in starts]
@@ -155,7 +157,8 @@ async def read_or_watch(
     `zk.children`. If the znode is missing, return None, and `watch` fires when it is created."""
     while True:
         try:
-            return await read(path, watch=watch, **options)
+            with expecting(zk, NoNode):
+                return await read(path, watch=watch, **options)
         except NoNode:
             pass  # the failed read has set no watch
         if watch is None or await zk.exists(path, watch=watch) is None:
@@ -197,7 +200,8 @@ async def _read_large(zk: Operations, read: GetData | GetChildren) -> ReadResult
     """Do one read whose result is too large for the reply to a `multi_read`."""
     try:
         if isinstance(read, GetData):
-            return await zk.get(read.path)
+            with expecting(zk, NoNode):
+                return await zk.get(read.path)
         return [name async for page in zk.children_pages(read.path, size=NAMES_PER_PAGE) for name in page]
     except (NoNode, NoAuth) as error:
         return error
@@ -226,7 +230,8 @@ async def first_children(
     calls = [_selection_call(zk, path, ChildSelector.FIRST, count, "", watch) for path, count in counts]
     requests = [SingleRequest(zk._connector, call, _decode_selection) for call in calls]
     listings: list[tuple[list[str], Stat]] = []
-    await _pipeline(requests, listings.append, keep=())
+    with expecting(zk, NoNode):
+        await _pipeline(requests, listings.append, keep=())
     return listings
 
 

@@ -119,8 +119,8 @@ _Listing = tuple[list[str], Stat, str]
 """The names, the parent's Stat, and the path of the watched child or ""."""
 
 
-class _TentativeCreate(Call):
-    """A plain create that the multi follows."""
+class _PlainCreate(Call):
+    """The create of a contender. If the parent is missing, the multi or the caller creates it."""
 
     __slots__ = ()
 
@@ -132,6 +132,7 @@ class _ListCall(Call):
 
     __slots__ = ("listing",)
 
+    expected_error = ErrorCode.NO_NODE
     listing: _Listing
 
     def watched_path(self) -> str:
@@ -233,8 +234,7 @@ def _write_calls(
         check_acl(acl, paths.prefix, "create")
         packed_acl = pack_vector([entry.encode() for entry in acl])
     contender = pack_create(paths.server_prefix, data, packed_acl, _EPHEMERAL_SEQUENTIAL)
-    kind = _TentativeCreate if expected is Parent.UNKNOWN else Call
-    create = kind(Op.CREATE2, contender, path=paths.prefix, operation="create")
+    create = _PlainCreate(Op.CREATE2, contender, path=paths.prefix, operation="create")
     if expected is Parent.EXISTS:
         return create, None
     container = pack_create(paths.server_parent, b"", packed_acl, _CONTAINER)

@@ -22,6 +22,7 @@ from typing import Final, NamedTuple, Protocol
 import trio
 
 from coord.client.connection.session_guard import LiveSession
+from coord.client.observer import HasConnector, expecting
 from coord.client.operations import SingleRequest
 from coord.client.protocol.calls import SessionState
 from coord.client.protocol.requests import check_path
@@ -36,7 +37,7 @@ logger = logging.getLogger("coord.client")
 CONCURRENT_JOBS_MAX: Final = 100
 
 
-class _JanitorClient(Protocol):
+class _JanitorClient(HasConnector, Protocol):
     """The part of a client that the janitor uses."""
 
     @property
@@ -191,7 +192,8 @@ class Janitor:
     async def _retry(self, job: _Job, attempt: Callable[[], Awaitable[None]]) -> None:
         while self._is_session_current(job):
             try:
-                await attempt()
+                with expecting(self._client, NoNode):
+                    await attempt()
                 return
             except ConnectionLost:
                 continue

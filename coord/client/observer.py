@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import Context, ContextVar, copy_context
-from typing import Any, Final, ParamSpec
+from typing import Any, Final, ParamSpec, Protocol
 
 import trio
 
@@ -27,7 +27,7 @@ from coord.client.connection.transport import Transport
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.operations import Operations
 from coord.client.protocol.calls import Call, SessionState
-from coord.errors import ErrorCode, error_of
+from coord.errors import CoordError, ErrorCode, error_of
 
 P = ParamSpec("P")
 
@@ -56,7 +56,7 @@ class Observer:
         ``closeSession``).
 
         `error` is "Cancelled" if the caller has stopped waiting. For `exists`, a missing znode is not an
-        error.
+        error. Neither is an outcome that a recipe expects of its own request.
         """
 
     def wait_began(self, recipe: str, path: str) -> None:
@@ -112,7 +112,31 @@ def notifier_of(client: Operations) -> ObserverNotifier | None:
 
 _current_acquisition: ContextVar[Acquisition | None] = ContextVar("acquisition", default=None)
 """The acquisition of the outermost recipe that the current task is using."""
+_expected_errors: ContextVar[tuple[type[CoordError], ...]] = ContextVar("expected_errors")
+"""The errors that the current task expects of its requests."""
 _UNOBSERVED: Final = nullcontext()
+
+
+class HasConnector(Protocol):
+    @property
+    def _connector(self) -> Connector: ...
+
+
+def expecting(client: HasConnector, *errors: type[CoordError]) -> AbstractContextManager[None]:
+    """Report a request in the block as successful if it ends with one of `errors`. The error is still raised.
+
+    The block must not call the program's code or start a task, because their requests would be affected, too.
+    """
+    return _expecting(errors) if isinstance(client._connector, ObservedConnector) else _UNOBSERVED
+
+
+@contextmanager
+def _expecting(errors: tuple[type[CoordError], ...]) -> Iterator[None]:
+    token = _expected_errors.set(errors)
+    try:
+        yield
+    finally:
+        _expected_errors.reset(token)
 
 
 class Acquisition:
@@ -235,8 +259,17 @@ class ObservedConnector(Connector):
         self._report_end(call, "Cancelled")
 
     def _wake_caller(self, call: Call) -> None:
-        self._report_end(call, _error_name(call))
+        self._report_end(call, "" if call.error is None else self._error_name(call))
         super()._wake_caller(call)
+
+    def _error_name(self, call: Call) -> str:
+        """Return the name of the failed call's error, or "" if its caller expects that error."""
+        if call.error == call.expected_error or (call.operation, call.error) in EXPECTED_ERRORS:
+            return ""
+        error = error_of(call.error) if isinstance(call.error, int) else call.error
+        started = self._started.get(call)
+        expected = () if started is None else started[1].get(_expected_errors, ())
+        return "" if isinstance(error, expected) else type(error).__name__
 
     def _report_end(self, call: Call, error: str) -> None:
         started = self._started.pop(call, None)
@@ -266,10 +299,3 @@ class ObservedConnector(Connector):
     def _log_disconnect(self, why: str) -> None:
         self._disconnect_reason = self._disconnect_reason or ("" if self.closed else why)
         super()._log_disconnect(why)
-
-
-def _error_name(call: Call) -> str:
-    if call.error in (None, call.expected_error) or (call.operation, call.error) in EXPECTED_ERRORS:
-        return ""
-    error = error_of(call.error) if isinstance(call.error, int) else call.error
-    return type(error).__name__

@@ -23,6 +23,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from coord import ACL, Client, NoAuth, NodeExists, NoNode, NotReadOnly
+from coord.client.observer import expecting
 from coord.internal.retry import Retry, idempotent
 from coord.recipes.base.attempts import allows_attempts
 from coord.recipes.base.names import checked_path
@@ -49,7 +50,7 @@ class Barrier:
         while True:
             with Retry():
                 try:
-                    with suppress(NodeExists):
+                    with suppress(NodeExists), expecting(self._zk, NoNode, NodeExists):
                         await self._zk.create(self.path, acl=self._acl)
                     return
                 except NoNode:  # the parents do not get `acl`, which could deny us access below them
@@ -71,7 +72,7 @@ class Barrier:
                     first_seen = stat
                 # A different czxid means that it was opened, perhaps by our attempt whose reply was lost.
                 if stat.czxid == first_seen.czxid:
-                    with suppress(NoNode):
+                    with suppress(NoNode), expecting(self._zk, NoNode):
                         await self._zk.delete(self.path)
                 return
 

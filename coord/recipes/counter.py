@@ -31,6 +31,7 @@ import trio
 
 from coord import BadVersion, Client, NodeExists, NoNode, SessionExpired, Stat, States, Watch
 from coord.client.compound_operations import read_or_watch
+from coord.client.observer import expecting
 from coord.internal.callbacks import check_synchronous, with_own_context
 from coord.internal.retry import Retry, idempotent
 from coord.recipes.base.names import checked_path
@@ -202,7 +203,8 @@ class Counter(Generic[N]):
                 started = trio.current_time()
                 try:
                     # After a conflict, read from the leader: the connected server's value was out of date.
-                    data, stat = await self._zk.get(self.path, linearizable=conflicts > 0)
+                    with expecting(self._zk, NoNode):
+                        data, stat = await self._zk.get(self.path, linearizable=conflicts > 0)
                     old = self._decode(data)
                     new = change(old)
                     if new is None:
@@ -213,7 +215,8 @@ class Counter(Generic[N]):
                 except SessionExpired:
                     pass  # the server refused the request, so nothing was changed
                 except NoNode:
-                    with Retry(NodeExists):  # the next read shows whether it was created
+                    # The next read shows whether the znode was created.
+                    with Retry(NodeExists), expecting(self._zk, NoNode, NodeExists):
                         await self._zk.create(self.path, self._encode(self.default), make_parents=True)
                 except BadVersion:
                     conflicts += 1
@@ -228,7 +231,8 @@ class Counter(Generic[N]):
         session_id = self._zk.session.id
         with Retry(new_session=False):
             if old_stat.version != ANY_VERSION:
-                await self._zk.set(self.path, data, version=old_stat.version)
+                with expecting(self._zk, NoNode, BadVersion):
+                    await self._zk.set(self.path, data, version=old_stat.version)
                 return True
             # Version -1 means "any" in a request. The next version is 0, so check that after the write.
             async with self._zk.transaction() as transaction:

@@ -63,6 +63,7 @@ from coord import (
 )
 from coord.client.compound_operations import filter_persistent, get_many, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
+from coord.client.observer import expecting
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import holds_grant, returns_grant
 from coord.internal.retry import Retry
@@ -142,7 +143,8 @@ class _MemberNode(KeptNode):
         zk = self._zk
         name = self._barrier._name
         before = self.before
-        names, stat = await zk.children_with_stat(self._parent, linearizable=bool(before or name))
+        with expecting(zk, NoNode):
+            names, stat = await zk.children_with_stat(self._parent, linearizable=bool(before or name))
         if self.path.rpartition("/")[2] in names:  # an attempt whose reply was lost has succeeded
             return await super()._create_znode()
         listing = _Listing(frozenset(names), stat, zk.session.id)
@@ -375,7 +377,8 @@ class DoubleBarrier(SharedContextManager[Grant]):
         if current is not None and not current.members:
             await self._clear(current)
         elif current is not None:
-            with Retry(NoNode, new_session=False):  # the caller reads `ready` again
+            # The caller reads `ready` again.
+            with Retry(NoNode, new_session=False), expecting(self._zk, NoNode):
                 await self._zk.set(self._ready, b"")
 
     # -- leaving ------------------------------------------------------------------------------------
@@ -430,7 +433,8 @@ class DoubleBarrier(SharedContextManager[Grant]):
         for name in names:
             with self._zk.watch() as watch:
                 try:
-                    _, stat = await self._zk.get(self._below + name, watch=watch)
+                    with expecting(self._zk, NoNode):
+                        _, stat = await self._zk.get(self._below + name, watch=watch)
                 except NoNode:
                     count_conflict(self._below + name)
                     return True  # others may have left, too: list them again

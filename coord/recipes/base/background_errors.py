@@ -17,6 +17,7 @@ from typing import Final
 import trio
 
 from coord import Client, CoordError, NoAuth, NoNode
+from coord.client.observer import expecting
 from coord.errors import ClientClosed
 from coord.internal.backoff import ConflictBackoff
 from coord.internal.urgent_warning import warn
@@ -86,7 +87,7 @@ class ReadRefusal:
             return
         error = self.error
         with trio.move_on_after(LAST_READ_SECONDS), suppress(CoordError):
-            with suppress(NoNode):
+            with suppress(NoNode), expecting(self._zk, NoNode):
                 await self._zk.get(self._path)
             return
         raise error

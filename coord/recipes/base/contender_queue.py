@@ -41,6 +41,7 @@ from coord.client.compound_operations import (
     siblings_at_deletion,
 )
 from coord.client.contender_creation import Parent, create_and_list, guess_parent
+from coord.client.observer import expecting
 from coord.internal.backoff import ConflictBackoff, count_conflict
 from coord.internal.retry import Retry
 from coord.limits import SEQUENCE_MAX
@@ -202,7 +203,7 @@ class WaitQueue:
             data = holder.data.removesuffix(REVOKE) if keep_data else b""
             while True:
                 with Retry():  # asking twice does no harm
-                    with suppress(NoNode):  # it has already released
+                    with suppress(NoNode), expecting(self._client, NoNode):  # it has already released
                         await self._client.set(holder.path, data + REVOKE)
                     break
         return len(holders)
@@ -215,9 +216,10 @@ class WaitQueue:
         self, selector: ChildSelector, name: str = "", *, linearizable: bool = False
     ) -> list[ContenderName]:
         try:
-            names, _ = await select_children(
-                self._client, self._parent, selector=selector, name=name, linearizable=linearizable
-            )
+            with expecting(self._client, NoNode):
+                names, _ = await select_children(
+                    self._client, self._parent, selector=selector, name=name, linearizable=linearizable
+                )
         except NoNode:
             return []
         return await self._neighbors_among(names, name)
@@ -335,7 +337,8 @@ class WaitQueue:
         such contender, and raises `NoNode` if it has left."""
         for other in ahead_of(mine, queue):
             watch = stack.enter_context(self._client.watch())
-            _, stat = await self._client.get(f"{self.path}/{other.name}", watch=watch)
+            with expecting(self._client, NoNode):
+                _, stat = await self._client.get(f"{self.path}/{other.name}", watch=watch)
             has_arrived_later = other.sequence == mine.sequence and stat.czxid > own_znode.czxid
             if not has_arrived_later:
                 return watch

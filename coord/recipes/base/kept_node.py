@@ -44,6 +44,7 @@ from coord import (
     SessionState,
     Stat,
 )
+from coord.client.observer import expecting
 from coord.client.versions import identity_of
 from coord.internal.backoff import ConflictBackoff
 from coord.internal.retry import Retry
@@ -200,7 +201,8 @@ class KeptNode:
 
     async def _create_znode(self) -> Stat | None:
         """Make one attempt to create the znode. Returning None asks for another attempt."""
-        return (await self._zk.create_with_stat(self.path, self.data, acl=self._acl, ephemeral=True))[1]
+        with expecting(self._zk, NoNode, NodeExists):
+            return (await self._zk.create_with_stat(self.path, self.data, acl=self._acl, ephemeral=True))[1]
 
     async def _create_parent(self) -> None:
         if self._enclosing_recipe:
@@ -225,7 +227,8 @@ class KeptNode:
         owner = stat.ephemeral_owner
         with suppress(NoNode):
             if owner == self._zk.session.id and self._attempt_id:
-                data, stat = await self._zk.get(self.path)
+                with expecting(self._zk, NoNode):
+                    data, stat = await self._zk.get(self.path)
                 if self._attempt_id in data:
                     return stat
                 if (abandoned := abandoned_attempt_id(data)) is not None:
@@ -233,7 +236,8 @@ class KeptNode:
             elif owner == self._zk.session.id and maybe_ours:
                 return stat
             elif owner and self._is_left_by_us(stat):
-                await self._zk.delete(self.path)
+                with expecting(self._zk, NoNode):
+                    await self._zk.delete(self.path)
                 return None
         if await self._outlives_takeover(self.path, stat):
             raise self._name_taken()
@@ -337,7 +341,8 @@ class KeptNode:
             with Retry(NoNode, BadVersion), self._zk.watch() as watch:
                 stat = await self._zk.exists(self.path, watch=watch)
                 if stat is not None and stat.ephemeral_owner == self._zk.session.id:
-                    await self._zk.set(self.path, data, version=stat.version)
+                    with expecting(self._zk, NoNode, BadVersion):
+                        await self._zk.set(self.path, data, version=stat.version)
                     self.data = data
                     return
                 await watch.wait()

@@ -22,6 +22,7 @@ from uuid import uuid4
 import trio
 
 from coord import Client, CoordError, NoAuth, NoNode
+from coord.client.observer import expecting
 from coord.recipes.base.own_znode import OwnZnode
 
 RELEASE_SECONDS: Final = 1.0
@@ -78,7 +79,8 @@ async def release_znode(
                 elif own_znode.attempt_id is None or await _has_attempt_id(
                     client, own_znode, own_znode.attempt_id
                 ):
-                    await client.delete(own_znode.path)
+                    with expecting(client, NoNode):
+                        await client.delete(own_znode.path)
                 return None
             except NoNode:
                 if not other_paths:
@@ -112,7 +114,8 @@ async def release_through(
 
 
 async def _has_attempt_id(client: Client, own_znode: OwnZnode, attempt_id: bytes) -> bool:
-    data, _ = await client.get(own_znode.path)
+    with expecting(client, NoNode):
+        data, _ = await client.get(own_znode.path)
     return attempt_id in data and client.session.id == own_znode.session_id
 
 
@@ -126,8 +129,9 @@ async def release_shared_name(client: Client, path: str, attempt_id: bytes = b""
                 # A linearizable read: the connected server may not have seen the create yet.
                 stat = await client.exists(path, linearizable=True)
                 ours = stat is not None and stat.ephemeral_owner == session_id == client.session.id
-                if ours and (not attempt_id or attempt_id in (await client.get(path))[0]):
-                    await client.delete(path)
+                with expecting(client, NoNode):
+                    if ours and (not attempt_id or attempt_id in (await client.get(path))[0]):
+                        await client.delete(path)
                 return
             except NoNode:
                 return

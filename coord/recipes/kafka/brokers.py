@@ -47,6 +47,7 @@ from coord import (
     States,
     Watch,
 )
+from coord.client.observer import expecting
 from coord.internal.callbacks import AsyncFunction
 from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import Retry, idempotent
@@ -164,7 +165,8 @@ class _BrokerNode(KeptNode):
         data = encode_broker(self._info, timestamp_ms=round(time.time() * 1000), attempt_id=self._attempt_id)
         transaction = self._zk.transaction()
         if increment_parent:
-            parent_data, _ = await self._zk.get(self._parent)
+            with expecting(self._zk, NoNode):
+                parent_data, _ = await self._zk.get(self._parent)
             transaction.set(self._parent, parent_data)
         if self._disk_id is not None:
             assert self._info.id is not None
@@ -290,7 +292,7 @@ class BrokerRegistry:
     async def _increment_version(self, path: str) -> int:
         while True:
             with Retry():  # suppresses transient errors; at worst, the retry skips a number
-                with suppress(NoNode):
+                with suppress(NoNode), expecting(self._zk, NoNode):
                     return (await self._zk.set(path, b"")).version
                 await self._zk.ensure_path(path)
 
@@ -460,10 +462,11 @@ async def _submit_shutdown(zk: Client, path: str, request: ShutdownRequest, long
     """Submit the request and wait for the answer. Returns False if its znode is deleted instead."""
     while True:
         with Retry(new_session=False):
-            with suppress(NodeExists):  # from an earlier attempt, since only we have this epoch
+            # An existing znode is from an earlier attempt, since only we have this epoch.
+            with suppress(NodeExists), expecting(zk, NoNode, NodeExists):
                 await zk.create(path, encode_shutdown(request), ephemeral=True, make_parents=True)
             break
-    with suppress(NoNode), zk.watch() as watch:
+    with suppress(NoNode), zk.watch() as watch, expecting(zk, NoNode):
         while decode_shutdown(path, (await zk.get(path, watch=watch))[0]).granted_by is None:
             await long_wait.wait(watch.wait)
         return True

@@ -17,6 +17,7 @@ import trio
 
 from coord import Client, Node, NoNode, NotReadOnly, Watch
 from coord.client.compound_operations import read_or_watch
+from coord.client.observer import expecting
 from coord.internal.retry import Retry
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.leadership import Registration
@@ -114,7 +115,8 @@ class Cleanup:
         if not is_valid_topic(topic):
             raise BadRecord(f"{topic!r} is not a valid topic name")
         try:
-            node = Node(*await self._zk.get(self._chroot + topic_path(topic), linearizable=True))
+            with expecting(self._zk, NoNode):
+                node = Node(*await self._zk.get(self._chroot + topic_path(topic), linearizable=True))
         except NoNode:
             return None
         return decode_topic(topic, node.data)
@@ -123,7 +125,7 @@ class Cleanup:
         if removal.leader_epochs != {}:
             await self._discard(removal)
         try:
-            with suppress(NoNode):
+            with suppress(NoNode), expecting(self._zk, NoNode):
                 await self._zk.delete(path)
         except (NotReadOnly, *REFUSALS) as error:
             self._note_obstacle(path, error)

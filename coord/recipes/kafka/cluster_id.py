@@ -11,6 +11,7 @@ import uuid
 from contextlib import suppress
 
 from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode
+from coord.client.observer import expecting
 from coord.internal.retry import idempotent
 from coord.recipes.errors import BadRecord, WrongCluster
 from coord.recipes.kafka.records import CLUSTER_ID, decode_cluster_id, encode_cluster_id
@@ -35,7 +36,8 @@ def check_cluster_id(cluster_id: object) -> None:
 async def read_cluster_id(zk: Client, chroot: str, *, linearizable: bool = False) -> str | None:
     """Return the cluster's ID, or None if it has none. Raises `NoAuth` and `BadRecord`."""
     try:
-        data, _ = await zk.get(chroot + CLUSTER_ID, linearizable=linearizable)
+        with expecting(zk, NoNode):
+            data, _ = await zk.get(chroot + CLUSTER_ID, linearizable=linearizable)
     except NoNode:
         return None
     return decode_cluster_id(data)
@@ -45,9 +47,11 @@ async def read_cluster_id(zk: Client, chroot: str, *, linearizable: bool = False
 async def write_cluster_id(zk: Client, chroot: str, cluster_id: str, *, replace: bool) -> None:
     path = chroot + CLUSTER_ID
     try:
-        node = Node(*await zk.get(path, linearizable=True))
+        with expecting(zk, NoNode):
+            node = Node(*await zk.get(path, linearizable=True))
     except NoNode:
-        await zk.create(path, encode_cluster_id(cluster_id), make_parents=True)
+        with expecting(zk, NoNode, NodeExists):
+            await zk.create(path, encode_cluster_id(cluster_id), make_parents=True)
         return
     found = "an invalid ID"
     with suppress(BadRecord):
@@ -58,7 +62,8 @@ async def write_cluster_id(zk: Client, chroot: str, cluster_id: str, *, replace:
         raise WrongCluster(
             f"the cluster already has {found}: replace it only if that is a mistake", path=path
         )
-    await zk.set(path, encode_cluster_id(cluster_id), version=node.stat.version)
+    with expecting(zk, BadVersion):
+        await zk.set(path, encode_cluster_id(cluster_id), version=node.stat.version)
 
 
 class ClusterIdentity:
@@ -80,7 +85,8 @@ class ClusterIdentity:
             try:
                 with suppress(NodeExists):
                     path = self._chroot + CLUSTER_ID
-                    await self._zk.create(path, encode_cluster_id(new_uuid()), make_parents=True)
+                    with expecting(self._zk, NoNode, NodeExists):
+                        await self._zk.create(path, encode_cluster_id(new_uuid()), make_parents=True)
             except REFUSALS as error:
                 self._warn(error)
             await self.verify(linearizable=True)

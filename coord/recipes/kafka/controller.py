@@ -34,6 +34,7 @@ import trio
 
 from coord import Client, Node, NoNode, Resynced, Watch, WatchEvent
 from coord.client.compound_operations import get_many, read_or_watch
+from coord.client.observer import expecting
 from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
@@ -340,7 +341,8 @@ class _ControlLoop:
     async def _names(self, path: str) -> list[str]:
         while True:
             try:
-                return await self._zk.children(self._chroot + path, watch=self._watch)
+                with expecting(self._zk, NoNode):
+                    return await self._zk.children(self._chroot + path, watch=self._watch)
             except NoNode:
                 count_conflict(self._chroot + path)
                 await self._zk.ensure_path(self._chroot + path)

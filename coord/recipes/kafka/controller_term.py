@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord import BadVersion, Client, Guard, Loss, NodeExists, NoNode, SessionExpired, Stat
+from coord.client.observer import expecting
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.fence import FencedTransaction
@@ -82,7 +83,8 @@ async def campaign(client: Client, chroot: str, broker_id: int, attempt_id: byte
     while True:
         with Retry(NodeExists, BadVersion), client.watch() as watch:  # suppresses these and transient errors
             try:
-                data, stat = await client.get(path, watch=watch)
+                with expecting(client, NoNode):
+                    data, stat = await client.get(path, watch=watch)
             except NoNode:
                 return await _try_to_win(client, chroot, broker_id, attempt_id)
             if stat.ephemeral_owner == client.session.id:  # perhaps our request, whose reply was lost
@@ -97,10 +99,12 @@ async def _try_to_win(client: Client, chroot: str, broker_id: int, attempt_id: b
     """Try once to become the controller. Raises `NodeExists` or `BadVersion` if another broker is faster."""
     path, fence = chroot + CONTROLLER, chroot + CONTROLLER_EPOCH
     try:
-        data, stat = await client.get(fence)
+        with expecting(client, NoNode):
+            data, stat = await client.get(fence)
         epoch, version = decode_epoch(data), stat.version
     except NoNode:
-        await client.create(fence, b"0", make_parents=True)
+        with expecting(client, NoNode, NodeExists):
+            await client.create(fence, b"0", make_parents=True)
         epoch, version = 0, 0
     session_id = client.session.id
     transaction = client.transaction()
@@ -119,7 +123,8 @@ async def _find_own_election(
     """Return the result of our own attempt if it succeeded although its reply was lost."""
     path, fence = chroot + CONTROLLER, chroot + CONTROLLER_EPOCH
     try:
-        data, stat = await client.get(path, linearizable=True)
+        with expecting(client, NoNode):
+            data, stat = await client.get(path, linearizable=True)
         epoch, epoch_stat = await client.get(fence)
     except NoNode:
         return None
@@ -153,7 +158,7 @@ async def as_controller(client: Client, chroot: str, broker_id: int, policy: Los
 
 
 async def _watch_controller_znode(client: Client, term: Term, guard: Guard) -> None:
-    with suppress(NoNode, SessionExpired), client.watch() as watch:
+    with suppress(NoNode, SessionExpired), client.watch() as watch, expecting(client, NoNode):
         while (await client.get(term.path, watch=watch))[1].czxid == term.token:
             await watch.wait()
     guard.lose("/controller was deleted, or belongs to another broker")

@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 
 from coord import Client, CoordError, GetData, NoAuth, Node, NodeExists, NoNode, Watch
 from coord.client.compound_operations import read_many
+from coord.client.observer import expecting
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.records import TopicPartition, partition_path, partitions_path, topic_path
 
@@ -69,7 +70,7 @@ async def mark_as_new(zk: Client, chroot: str, keys: Sequence[TopicPartition]) -
     stats = [await zk.exists(path) for path in (parent, chroot + topic_path(keys[0].topic))]
     if any(stat is not None and stat.cversion != stat.num_children for stat in stats):
         for path in (parent, *(chroot + partition_path(*key) for key in keys)):
-            with suppress(NodeExists):
+            with suppress(NodeExists), expecting(zk, NodeExists):
                 await zk.create(path)
 
 

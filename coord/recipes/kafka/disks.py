@@ -12,6 +12,7 @@ from typing import Final
 
 from coord import Client, NoAuth, Node, NoNode, Stat, Transaction
 from coord.client.compound_operations import read_or_watch
+from coord.client.observer import expecting
 from coord.recipes.kafka.damage import read_znodes
 from coord.recipes.kafka.records import DISKS, decode_disk, disk_path, encode_disk
 
@@ -36,7 +37,8 @@ async def add_disk_id(zk: Client, chroot: str, transaction: Transaction, broker:
     """Make a registration's `transaction` record the broker's disk. Raises `NoAuth` and `BadRecord`."""
     path = chroot + disk_path(broker)
     try:
-        data, stat = await zk.get(path, linearizable=True)
+        with expecting(zk, NoNode):
+            data, stat = await zk.get(path, linearizable=True)
     except NoNode:
         await zk.ensure_path(chroot + DISKS)
         transaction.create(path, encode_disk(disk_id))

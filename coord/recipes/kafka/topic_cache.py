@@ -47,6 +47,7 @@ from coord import (
     WatchEvent,
 )
 from coord.client.compound_operations import read_or_watch
+from coord.client.observer import expecting
 from coord.client.versions import version_without_data
 from coord.client.watching import is_on_coord_server, missed_events, renew_acl_notice, resumable
 from coord.internal.retry import Retry
@@ -488,7 +489,8 @@ class TopicCache:
         """Find the topics that were created or deleted without an event."""
         stat = await self.zk.exists(self.chroot + TOPICS)
         if stat is not None and stat.pzxid != self._listed_pzxid:
-            names = set(await self.zk.children(self.chroot + TOPICS))
+            with expecting(self.zk, NoNode):
+                names = set(await self.zk.children(self.chroot + TOPICS))
             self._outdated_topics.update(self.topics.keys() - names)
             self._withheld_topics = names.difference(self.topics, self.damaged_topics)
             self._listed_pzxid = stat.pzxid

@@ -40,6 +40,7 @@ import trio
 
 from coord import BadVersion, Client, NoAuth, Node, NodeExists, NoNode, Watch
 from coord.client.compound_operations import read_or_watch
+from coord.client.observer import expecting
 from coord.internal.retry import Retry, idempotent
 from coord.internal.thread_group import computations
 from coord.internal.urgent_warning import warn
@@ -155,7 +156,7 @@ class Topics(TopicOperations):
                 stored = await self._record(topic) if retry.maybe_applied else None
                 if stored is None or stored[0].topic_id != record.topic_id:
                     await self._check_name_is_free(topic)
-                    with explain_size(topic_too_large(len(record.replicas))):
+                    with explain_size(topic_too_large(len(record.replicas))), expecting(self.zk, NoNode):
                         await self.zk.create(path, encode_topic(record), make_parents=True)
                 return
 
@@ -242,7 +243,7 @@ class Topics(TopicOperations):
                 )
                 new = replace(record, replicas={**record.replicas, **added})
                 await mark_as_new(self.zk, self.chroot, [TopicPartition(topic, number) for number in added])
-                with explain_size(topic_too_large(len(new.replicas))):
+                with explain_size(topic_too_large(len(new.replicas))), expecting(self.zk, BadVersion):
                     await self.zk.set(path, encode_topic(new), version=version)
                 return
 
@@ -411,7 +412,8 @@ class Topics(TopicOperations):
             if request is not None:
                 why = "a request is pending, and merging needs the permission to write to /admin"
                 raise NodeExists(why, path=path) from error
-            await self.zk.create(path, data)
+            with expecting(self.zk, NoNode, NodeExists):
+                await self.zk.create(path, data)
             return True
         return False
 
@@ -444,7 +446,8 @@ class Topics(TopicOperations):
             with retry:  # a second, equal request does no harm
                 request = await self._node(PREFERRED_ELECTION) if retry.maybe_applied else None
                 if request is None or request.data != data:
-                    await self.zk.create(self.chroot + PREFERRED_ELECTION, data, make_parents=True)
+                    with expecting(self.zk, NoNode, NodeExists):
+                        await self.zk.create(self.chroot + PREFERRED_ELECTION, data, make_parents=True)
                 return
 
     async def _wait_for_election(self) -> None:

@@ -50,6 +50,7 @@ from coord import (
     SessionExpired,
 )
 from coord.client.compound_operations import get_many
+from coord.client.observer import expecting
 from coord.internal.callbacks import AsyncFunction
 from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import Retry
@@ -305,14 +306,16 @@ class Once:
 
     async def _contender_names(self) -> list[str]:
         try:
-            return await self._zk.children(self._lock_path, linearizable=True)
+            with expecting(self._zk, NoNode):
+                return await self._zk.children(self._lock_path, linearizable=True)
         except NoNode:
             return []
 
     async def _wait_until_deleted(self, znode: str) -> None:
         with self._zk.watch() as watch:
             try:
-                await self._zk.get(znode, watch=watch)
+                with expecting(self._zk, NoNode):
+                    await self._zk.get(znode, watch=watch)
                 await LongWait(f"{znode} to finish the same turn").wait(watch.wait)
             except (NoNode, SessionExpired):
                 pass
@@ -509,7 +512,10 @@ class _TurnRecords:
                 with Retry(new_session=False):
                     with suppress(NodeExists):
                         path = f"{self._turns}/{bucket}/{suffix}"
-                        await self._zk.create(path, encode_record(name, {}), acl=self._acl, make_parents=True)
+                        with expecting(self._zk, NoNode, NodeExists):
+                            await self._zk.create(
+                                path, encode_record(name, {}), acl=self._acl, make_parents=True
+                            )
                     recorded.add(suffix)
 
     # -- without the lock -----------------------------------------------------------------------------
@@ -527,7 +533,8 @@ class _TurnRecords:
             return
         with trio.move_on_after(RELEASE_SECONDS):
             try:
-                with Retry(NoNode, NotEmpty):  # a concurrent cleanup, or an outage
+                # A concurrent cleanup or an outage ends this attempt.
+                with Retry(NoNode, NotEmpty), expecting(self._zk, NoNode, NotEmpty):
                     await self._clean_bucket(f"{self._turns}/{min(expired)}")
             except CoordError as error:
                 logger.warning("could not delete the znode %s: %s", error.path, error)

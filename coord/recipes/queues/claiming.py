@@ -33,6 +33,7 @@ from coord import (
     Watch,
 )
 from coord.client.compound_operations import read_or_watch
+from coord.client.observer import expecting
 from coord.client.versions import identity_of
 from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
@@ -249,7 +250,8 @@ class Claimer:
     async def _find_lock(self, path: str, attempt_id: bytes | None) -> OwnZnode | None:
         """Return our lock znode at `path`, if a transaction without a reply has created it."""
         with suppress(NoNode):
-            data, stat = await self.zk.get(path, linearizable=True)
+            with expecting(self.zk, NoNode):
+                data, stat = await self.zk.get(path, linearizable=True)
             if data == attempt_id and stat.ephemeral_owner == self.zk.session.id:
                 return OwnZnode(path, stat.czxid, stat.ephemeral_owner, attempt_id)
         return None  # it is missing, or belongs to another consumer or an earlier session

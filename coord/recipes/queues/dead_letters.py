@@ -26,6 +26,7 @@ from coord import (
     Transaction,
 )
 from coord.client.compound_operations import get_many
+from coord.client.observer import expecting
 from coord.internal.retry import Retry, idempotent
 from coord.internal.urgent_warning import warn
 from coord.recipes.queues.layout import INT32_MAX, QueueLayout, child_path, rank_of
@@ -136,7 +137,8 @@ class DeadLetters:
         with suppress(NoNode):
             while True:
                 with retry:
-                    await self._zk.delete(child_path(self.path, name))
+                    with expecting(self._zk, NoNode):
+                        await self._zk.delete(child_path(self.path, name))
                     return True
         return retry.maybe_applied
 
@@ -144,7 +146,7 @@ class DeadLetters:
         """Move the present items back into the queue, and return their number."""
         count = 0
         for name in await self._names():
-            with suppress(NoNode):  # another client was faster
+            with suppress(NoNode), expecting(self._zk, NoNode):  # another client was faster
                 await self.put_back(name)
                 count += 1
         return count

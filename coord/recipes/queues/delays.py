@@ -15,6 +15,7 @@ import trio
 
 from coord import ACL, Client, CoordError, GetData, NoAuth, NoNode, RequestFailed, RequestTooLarge
 from coord.client.compound_operations import first_children, read_many
+from coord.client.observer import expecting
 from coord.recipes.queues.layout import QueueLayout, child_path, parse_delayed
 
 logger = logging.getLogger("recipes")
@@ -29,7 +30,8 @@ CLOCK_SECONDS: Final = 60.0  # how often it rereads the leader's clock while ite
 
 async def _leader_time_ms(zk: Client, layout: QueueLayout) -> int:
     """Return the leader's time in milliseconds. Raises `NoNode` if the parent is missing."""
-    return (await zk.set(layout.delayed, b"")).mtime
+    with expecting(zk, NoNode):
+        return (await zk.set(layout.delayed, b"")).mtime
 
 
 async def delayed_prefix(zk: Client, layout: QueueLayout, rank: str, delay: float) -> str:

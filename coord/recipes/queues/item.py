@@ -22,6 +22,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from coord import BadVersion, Client, NoAuth, NoNode, RequestFailed, SessionExpired, Stat, Transaction
+from coord.client.observer import expecting
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import can_be_lost
 from coord.internal.retry import Retry, idempotent
@@ -99,7 +100,8 @@ async def delete_lock(
     `entry_version` is the version that the entry probably has. Raises `NoNode` if the lock is gone."""
     assert lock.attempt_id is not None
     while True:
-        data, stat = await zk.get(lock.path, linearizable=linearizable)
+        with expecting(zk, NoNode):
+            data, stat = await zk.get(lock.path, linearizable=linearizable)
         if lock.attempt_id not in data or zk.session.id != lock.session_id:
             return
         transaction = zk.transaction()
@@ -239,7 +241,7 @@ class Consumption(CollectedWrites):
 
     async def _was_applied(self) -> bool:
         lock_data = b""
-        with suppress(NoNode):
+        with suppress(NoNode), expecting(self._zk, NoNode):
             lock_data, _ = await self._zk.get(self._lock.path, linearizable=True)
         gone = not lock_data and await self._zk.exists(self._entry, linearizable=True) is None
         if self._zk.session.id != self._lock.session_id:

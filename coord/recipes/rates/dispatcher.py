@@ -21,6 +21,7 @@ from typing import Final
 import trio
 
 from coord import BadVersion, Client, NoNode
+from coord.client.observer import expecting
 from coord.internal.retry import Retry, idempotent
 from coord.internal.tasks import unwrap_group
 from coord.recipes.base.contender_names import KAZOO
@@ -195,7 +196,8 @@ class Dispatcher:
                     return
                 next_expiry = self._log.next_expiry(snapshot)
             if wanted > ticket.announced and ticket.znode is not None:  # attempts must not starve this call
-                await self._zk.set(ticket.znode.path, b"%d" % wanted)
+                with expecting(self._zk, NoNode):
+                    await self._zk.set(ticket.znode.path, b"%d" % wanted)
                 ticket.announced = wanted
         except NoNode as error:
             if ticket.znode is not None and error.path == ticket.znode.path:

@@ -43,6 +43,7 @@ import trio
 from coord import ACL, OPEN_ACL, BadVersion, Client, CoordError, GetChildren, Loss, NodeExists, NoNode, Watch
 from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
 from coord.client.deletion_watch import DeletionWatch
+from coord.client.observer import expecting
 from coord.client.versions import data_losses, version_without_data
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import returns_grant, thread_safe_constructor
@@ -213,7 +214,8 @@ class Semaphore(QueuedRecipe):
                 stored = await self._stored_limit(limit_path, limit)
                 if stored.data == data:
                     break
-                await self._zk.set(limit_path, data, version=stored.version)
+                with expecting(self._zk, NoNode, BadVersion):
+                    await self._zk.set(limit_path, data, version=stored.version)
         self._limit, self._is_limit_verified = limit, True
 
     async def holders(self) -> tuple[Contender, ...]:
@@ -310,7 +312,8 @@ class Semaphore(QueuedRecipe):
         """The stored limit; if there is none, `initial` is stored first."""
         while True:
             try:
-                data, stat = await self._zk.get(path, watch=watch)
+                with expecting(self._zk, NoNode):
+                    data, stat = await self._zk.get(path, watch=watch)
                 if data:
                     version_key = version_without_data(stat, self._zk.session)
                     return _Limit(self._paths.decode(data), stat.version, data, stat.mzxid, version_key)
@@ -326,9 +329,11 @@ class Semaphore(QueuedRecipe):
             data = self._paths.encode(initial)
             with Retry(BadVersion, NodeExists, NoNode, new_session=False):
                 if version is None:  # create it with its data, so that no client sees it empty
-                    await self._zk.create(path, data, acl=self._acl, make_parents=True)
+                    with expecting(self._zk, NoNode, NodeExists):
+                        await self._zk.create(path, data, acl=self._acl, make_parents=True)
                 else:
-                    await self._zk.set(path, data, version=version)
+                    with expecting(self._zk, NoNode, BadVersion):
+                        await self._zk.set(path, data, version=version)
 
     # -- taking permits -------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from datetime import datetime
 from typing import Final
 
 from coord import ACL, BadVersion, Client, ConnectionLost, NodeExists, NoNode, Stat
+from coord.client.observer import expecting
 from coord.internal.backoff import count_conflict
 from coord.internal.proxy_markers import can_be_lost, ignores_stop_requests, job_run
 from coord.internal.retry import Retry, is_reply_lost
@@ -53,7 +54,8 @@ class JobZnode:
         ValueError for invalid data."""
         while True:
             try:
-                data, stat = await self._zk.get(self.path, linearizable=linearizable)
+                with expecting(self._zk, NoNode):
+                    data, stat = await self._zk.get(self.path, linearizable=linearizable)
             except NoNode:
                 if not make:
                     raise
@@ -132,7 +134,8 @@ class JobZnode:
         """Read the record of run `number`. Return None if it was overwritten or never written."""
         path = f"{self.path}/{RUNS}/{number % RECORDS}"
         try:
-            record = RunRecord.decode((await self._zk.get(path))[0], path)
+            with expecting(self._zk, NoNode):
+                record = RunRecord.decode((await self._zk.get(path))[0], path)
         except NoNode:
             return None
         return record if record.number == number else None

@@ -39,6 +39,7 @@ import trio
 
 from coord import ACL, BadArguments, Client, Loss, NoNode, NotEmpty, SessionExpired
 from coord.client.compound_operations import get_many
+from coord.client.observer import expecting
 from coord.internal.callbacks import AsyncFunction, with_own_context
 from coord.internal.proxy_markers import async_callbacks
 from coord.internal.retry import Retry
@@ -217,7 +218,8 @@ class Timetable:
     async def jobs(self) -> list[JobStatus]:
         """Return the stored jobs, sorted by name. A job is listed until removed. Other znodes are ignored."""
         try:
-            names = sorted(await self._zk.children(self.path))
+            with expecting(self._zk, NoNode):
+                names = sorted(await self._zk.children(self.path))
         except NoNode:
             return []
         paths = [f"{self._below}/{name}/{STATE}" for name in names]
@@ -268,7 +270,8 @@ class Timetable:
         path = self._path_of(name)
         await self._zk.delete_recursive(f"{path}/{STATE}")
         try:
-            await self._zk.delete(path)
+            with expecting(self._zk, NotEmpty):
+                await self._zk.delete(path)
         except NotEmpty:
             pass  # something else has its data there, such as `Once`
 
@@ -301,7 +304,8 @@ class Timetable:
         while True:
             with Retry():
                 try:
-                    return (await self._zk.set(self._commands, b"")).mtime
+                    with expecting(self._zk, NoNode):
+                        return (await self._zk.set(self._commands, b"")).mtime
                 except NoNode:
                     await self._zk.ensure_path(self._commands, acl=self._worker.acl)
 

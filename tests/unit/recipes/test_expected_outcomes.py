@@ -1,0 +1,142 @@
+"""An observer sees no error for an outcome that a recipe expects, but sees the program's own failures."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import pytest
+import trio
+
+import coord
+from coord.recipes import (
+    Barrier,
+    Counter,
+    DoubleBarrier,
+    Lease,
+    Lock,
+    Once,
+    Party,
+    Queue,
+    RateLimiter,
+    ReadWriteLock,
+    Retry,
+    Semaphore,
+    Timetable,
+)
+from tests.support.recording import Recorder
+
+Work = Callable[[], Awaitable[None]]
+Use = Callable[[coord.Client, Work], Awaitable[None]]
+PATH = "/missing/parents/recipe"
+
+
+def failures(seen: Recorder) -> list[tuple[str, str, str]]:
+    requests = [(operation, path, error) for _, operation, path, _, error in seen.of("request_ended")]
+    return [request for request in requests if request[2] not in ("", "Cancelled")]
+
+
+async def use_barrier(zk: coord.Client, work: Work) -> None:
+    await Barrier(zk, PATH).close()
+    await work()
+    await Barrier(zk, PATH).open()
+
+
+async def use_counter(zk: coord.Client, work: Work) -> None:
+    await Counter(zk, PATH).add(1)
+    await work()
+
+
+async def use_double_barrier(zk: coord.Client, work: Work) -> None:
+    async with DoubleBarrier(zk, PATH, 2):
+        await work()
+
+
+async def use_lease(zk: coord.Client, work: Work) -> None:
+    await Lease(zk, PATH, 60).take()
+    await work()
+
+
+async def use_lock(zk: coord.Client, work: Work) -> None:
+    async with Lock(zk, PATH):
+        await work()
+
+
+async def use_once(zk: coord.Client, work: Work) -> None:
+    async with Once(zk, PATH).turn("today"):
+        await work()
+
+
+async def use_party(zk: coord.Client, work: Work) -> None:
+    async with Party(zk, PATH).join(b"member"):
+        await work()
+
+
+async def use_queue(zk: coord.Client, work: Work) -> None:
+    queue = Queue(zk, PATH)
+    with suppress(trio.TooSlowError):
+        async with queue.take(timeout=1):
+            pass
+    await queue.put(b"item", delay=1)
+    async with queue.take():
+        await work()
+
+
+async def use_rate_limiter(zk: coord.Client, work: Work) -> None:
+    await RateLimiter(zk, PATH, 1, 1).acquire()
+    await work()
+
+
+async def use_read_write_lock(zk: coord.Client, work: Work) -> None:
+    async with ReadWriteLock(zk, PATH).write:
+        await work()
+
+
+async def use_semaphore(zk: coord.Client, work: Work) -> None:
+    async with Semaphore(zk, PATH, 1):
+        await work()
+
+
+@pytest.mark.parametrize("use", [use for name, use in globals().items() if name.startswith("use_")])
+async def test_only_the_programs_own_requests_fail(hosts: str, use: Use) -> None:
+    seen = Recorder()
+
+    async def worker() -> None:
+        async with coord.connect(hosts, observer=seen, timeout=30) as zk:
+
+            async def work() -> None:
+                with pytest.raises(coord.NoNode):
+                    await zk.get("/own")
+
+            await use(zk, work)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(worker)
+        nursery.start_soon(worker)
+    assert failures(seen) == [("get", "/own", "NoNode")] * 2
+
+
+async def test_a_conflict_that_the_program_retries_is_an_error(hosts: str) -> None:
+    seen = Recorder()
+    async with coord.connect(hosts, observer=seen, timeout=30) as zk:
+        await zk.create("/own")
+        with Retry(coord.NodeExists):
+            await zk.create("/own")
+    assert failures(seen) == [("create", "/own", "NodeExists")]
+
+
+async def test_removing_an_unknown_job_is_an_error(hosts: str) -> None:
+    seen = Recorder()
+    async with coord.connect(hosts, observer=seen, timeout=30) as zk:
+        with pytest.raises(coord.NoNode):
+            await Timetable(zk, PATH).remove("unknown")
+    assert [error for _, _, error in failures(seen)] == ["NoNode"]
+
+
+async def test_a_denied_request_of_a_recipe_is_an_error(hosts: str) -> None:
+    seen = Recorder()
+    async with coord.connect(hosts, observer=seen, timeout=30) as zk:
+        await zk.create("/counter", acl=[coord.ACL(coord.Perms.ADMIN, coord.Id("world", "anyone"))])
+        with pytest.raises(coord.NoAuth):
+            await Counter(zk, "/counter").add(1)
+    assert failures(seen) == [("get", "/counter", "NoAuth")]

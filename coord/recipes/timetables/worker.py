@@ -26,7 +26,7 @@ from typing import Final, NamedTuple
 import trio
 
 from coord import ACL, Client, CoordError, Loss, NodeExists, NoNode, RequestFailed, SessionExpired
-from coord.client.observer import Acquisition
+from coord.client.observer import Acquisition, expecting
 from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
 from coord.internal.run_outcomes import INTERRUPTED, RUNNING, SKIPPED
@@ -315,12 +315,13 @@ class JobWorker:
         data = json.dumps({"worker": self._worker.name, "attempt": attempt_id.decode()}).encode()
         sent_ms = clock.own_ms()
         try:
-            with Retry(new_session=False) as attempt:
+            with Retry(new_session=False) as attempt, expecting(self._zk, NodeExists, NoNode):
                 _, stat = await self._zk.create_with_stat(
                     self.znode.claim, data, acl=self._worker.acl, ephemeral=True
                 )
             if attempt.maybe_applied:
-                stored, stat = await self._zk.get(self.znode.claim, linearizable=True)
+                with expecting(self._zk, NoNode):
+                    stored, stat = await self._zk.get(self.znode.claim, linearizable=True)
                 if attempt_id not in stored or stat.ephemeral_owner != self._zk.session.id:
                     return None
         except (NodeExists, NoNode):
@@ -349,7 +350,8 @@ class JobWorker:
         """Wait until the job's claim changes or is deleted. Returns False at once if there is no claim."""
         with self._zk.watch() as watch:
             try:
-                data, stat = await self._zk.get(self.znode.claim, watch=watch)
+                with expecting(self._zk, NoNode):
+                    data, stat = await self._zk.get(self.znode.claim, watch=watch)
             except NoNode:
                 return False
             if (

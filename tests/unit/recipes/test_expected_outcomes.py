@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 import trio
+import trio.lowlevel
 
 import coord
 from coord.recipes import (
@@ -25,6 +26,7 @@ from coord.recipes import (
     Timetable,
 )
 from tests.support.recording import Recorder
+from tests.support.waiting import until
 
 Work = Callable[[], Awaitable[None]]
 Use = Callable[[coord.Client, Work], Awaitable[None]]
@@ -123,6 +125,30 @@ async def test_a_conflict_that_the_program_retries_is_an_error(hosts: str) -> No
         with Retry(coord.NodeExists):
             await zk.create("/own")
     assert failures(seen) == [("create", "/own", "NodeExists")]
+
+
+async def test_a_lost_race_for_a_job_is_no_error(hosts: str) -> None:
+    seen = Recorder()
+    claim = f"{PATH}/report/timetable/running"
+
+    async def report(run: object) -> None:
+        pass
+
+    def has_tried_to_claim() -> bool:
+        return ("create", claim) in [request[1:3] for request in seen.of("request_ended")]
+
+    async with (
+        coord.connect(hosts, timeout=30) as winner,
+        coord.connect(hosts, observer=seen, timeout=30) as zk,
+        trio.open_nursery() as nursery,
+    ):
+        await winner.create(claim, ephemeral=True, make_parents=True)
+        timetable = Timetable(zk, PATH)
+        timetable.add("report", report, cron="@yearly")
+        nursery.start_soon(timetable.run)
+        await until(has_tried_to_claim, "an attempt to claim the job")
+        timetable.stop()
+    assert failures(seen) == []
 
 
 async def test_removing_an_unknown_job_is_an_error(hosts: str) -> None:

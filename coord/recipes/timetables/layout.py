@@ -159,6 +159,8 @@ class JobState(NamedTuple):
     paused: Command | None = None
     once_run: int | None = None
     """The number of the latest run that `coord once` began, until a worker of a `Timetable` sees the job."""
+    unused_s: int | None = None
+    """While a schedule seems unused: since when a worker that has noticed this had been connected."""
     others: Mapping[str, Any] = {}
     """Unknown fields, written by later releases of coord."""
 
@@ -169,8 +171,9 @@ class JobState(NamedTuple):
             text: cursor[:-1] if cursor.replacement is None else cursor
             for text, cursor in self.schedules.items()
         }
-        if self.once_run is None:
-            del fields["once_run"]
+        for name in ("once_run", "unused_s"):
+            if fields[name] is None:
+                del fields[name]
         for name in ("run", "last", "asked", "paused"):
             if fields[name] is not None:
                 fields[name] = fields[name]._asdict()
@@ -192,6 +195,7 @@ class JobState(NamedTuple):
                 asked=_decode_optional(_decode_command, fields.pop("asked")),
                 paused=_decode_optional(_decode_command, fields.pop("paused")),
                 once_run=_decode_optional(_check_int, fields.pop("once_run", None)),
+                unused_s=_decode_optional(_check_int, fields.pop("unused_s", None)),
                 others=fields,
             )
         except (KeyError, TypeError, AttributeError):

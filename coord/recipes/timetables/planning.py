@@ -19,9 +19,10 @@ from coord.internal.run_outcomes import DONE, ERROR_MAX, FAILED, INTERRUPTED, RU
 from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
 from coord.recipes.timetables.replacement import (
     end_replacement,
+    is_replacement_over,
     record_presence,
     replace_schedules,
-    replaced_times,
+    replaced_periods,
 )
 from coord.recipes.timetables.schedules import NEVER, Schedule, known_schedule, latest_due_times
 
@@ -98,12 +99,15 @@ def _plan(state: JobState, job: Job, now_ms: int) -> Idle | Step:
     updated, backlog = _forget_schedules(state, job, now)
     if backlog:
         return _skip(updated, min(backlog), max(backlog), "the schedule was replaced", now_ms)
-    if job.is_coord_once:
-        return _plan_run(updated, job, now_ms)
-    if state.paused is None:
-        updated = record_presence(updated, job.schedule.text, job.connected_s, now)
+    updated = _with_presence(updated, job, now)
     step = _plan_run(updated, job, now_ms)
-    return Step(updated) if isinstance(step, Idle) and updated != state else step
+    return Step(updated) if isinstance(step, Idle) and updated != state and not job.is_coord_once else step
+
+
+def _with_presence(state: JobState, job: Job, now: int) -> JobState:
+    if job.is_coord_once or state.paused is not None:
+        return state
+    return record_presence(state, job.schedule.text, job.connected_s, now)
 
 
 def _plan_run(state: JobState, job: Job, now_ms: int) -> Idle | Step:
@@ -134,7 +138,7 @@ def _plan_run(state: JobState, job: Job, now_ms: int) -> Idle | Step:
 def _plan_scheduled_run(state: JobState, job: Job, cursor: Cursor, now_ms: int) -> Idle | Step:
     """Evaluate the times up to now, record those that are skipped, and then begin the first of the others."""
     now = now_ms // 1000
-    for until, keep, reason in _periods(state.last, job, cursor.evaluated_s, now):
+    for until, keep, reason in _periods(state, job, cursor.evaluated_s, now):
         first = job.schedule.after(cursor.evaluated_s)
         due_times = latest_due_times(job.schedule, cursor.evaluated_s, until, keep + 1)
         kept = due_times[len(due_times) > keep :]  # the extra, oldest time ends the skipped range
@@ -149,19 +153,13 @@ def _plan_scheduled_run(state: JobState, job: Job, cursor: Cursor, now_ms: int) 
         state = _with_cursor(state, job, cursor._replace(backlog=cursor.backlog[count:]))
         reason = f"more than {BACKLOG_MAX} runs were waiting"
         return _skip(state, excess[0], excess[count - 1], reason, now_ms)
-    if replaced := replaced_times(state, cursor, job.started_s - job.late):
-        rest = cursor._replace(backlog=tuple(due for due in cursor.backlog if due not in replaced))
-        reason = "another schedule was in use"
-        return _skip(_with_cursor(state, job, rest), replaced[0], replaced[-1], reason, now_ms)
     for number, due in enumerate(cursor.backlog, 1):
         if not _is_done_elsewhere(state, due):
             state = _with_cursor(state, job, cursor._replace(backlog=cursor.backlog[number:]))
             state = end_replacement(state, job.schedule.text, job.started_s, now)
             return _begin(state, RunRecord(state.runs, due))
-    if cursor.replacement is not None:
-        replaced_at = cursor.replacement.since_s
-        if replaced_at < job.started_s or replaced_at + FORGOTTEN_SECONDS < now:  # it is back, or it lasts
-            return Step(end_replacement(state, job.schedule.text, job.started_s, now))
+    if is_replacement_over(state, job.schedule.text, job.started_s, now):
+        return Step(end_replacement(state, job.schedule.text, job.started_s, now))
     return Idle(job.schedule.after(cursor.evaluated_s) * 1000)
 
 
@@ -169,13 +167,21 @@ def _since(job: Job, now: int) -> int:
     return now if job.since is None else min(job.since, now)
 
 
-def _periods(last: RunRecord | None, job: Job, begin: int, now: int) -> Iterator[tuple[int, int, str]]:
-    """Divide the time from `begin` to `now` into the periods before, during and after the last run.
+def _periods(state: JobState, job: Job, begin: int, now: int) -> Iterator[tuple[int, int, str]]:
+    """Divide the time from `begin` to `now` into periods: those in which another schedule was in use, and
+    then those before, during and after the last run.
 
     Yields the end of each period, how many of its latest scheduled times run, and why the others do not.
     The result must not depend on how often workers have checked the job since the last run.
     """
     missed = "no worker was available"
+    for since, until in replaced_periods(state, job.schedule.text, min(job.started_s - job.late, now)):
+        if begin < since:
+            later = latest_due_times(job.schedule, since, now, job.missed)
+            yield (begin := since), job.missed - len(later), missed
+        if begin < until:
+            yield (begin := until), 0, "another schedule was in use"
+    last = state.last
     if last is not None and 0 < (end := last.ended_ms // 1000) <= now:
         was_retried = last.failures > (last.outcome == FAILED)  # failed attempts count as part of the run
         if begin < (began := last.began_ms // 1000) and not was_retried:
@@ -213,8 +219,13 @@ def _forget_schedules(state: JobState, job: Job, now: int) -> tuple[JobState, li
     forgotten = state.schedules.keys() - _active_schedules(state.schedules, now).keys()
     if (own := state.schedules.get(job.schedule.text)) is not None and own.evaluated_s >= _since(job, now):
         forgotten.discard(job.schedule.text)  # a new cursor would be no later, and be forgotten again
-    if not forgotten or now <= job.connected_s + FORGOTTEN_SECONDS:  # their workers may yet end an outage
-        return state, []
+    if not forgotten:
+        return state._replace(unused_s=None), []
+    unused_s = job.connected_s
+    if state.unused_s is not None and job.schedule.text not in forgotten:
+        unused_s = min(unused_s, state.unused_s)
+    if now <= unused_s + FORGOTTEN_SECONDS:  # their workers may be about to return from an outage
+        return state._replace(unused_s=unused_s if state.unused_s is None else state.unused_s), []
     schedules = {
         # Nothing will show any more which times a forgotten schedule has handled.
         text: cursor._replace(
@@ -224,7 +235,7 @@ def _forget_schedules(state: JobState, job: Job, now: int) -> tuple[JobState, li
         if text not in forgotten
     }
     dropped = [due for text in forgotten for due in state.schedules[text].backlog]
-    return state._replace(schedules=schedules), dropped
+    return state._replace(schedules=schedules, unused_s=None), dropped
 
 
 def _active_schedules(schedules: Mapping[str, Cursor], now: int = NEVER) -> Mapping[str, Cursor]:
@@ -335,6 +346,7 @@ def mark_written(state: JobState) -> JobState:
 
 def end_run(state: JobState, job: Job, now_ms: int, error: str | None) -> Step:
     """End the current run, which succeeded if `error` is None. A failed run with tries left stays pending."""
+    state = _with_presence(state, job, now_ms // 1000)
     assert state.run is not None
     run = state.run._replace(ended_ms=now_ms, outcome=DONE)
     if error is None:

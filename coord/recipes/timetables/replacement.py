@@ -7,15 +7,18 @@ those schedules' times they were running. docs/design/jobs.md ("Replaced schedul
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import dropwhile, takewhile
 from typing import Final
 
-from coord.recipes.timetables.layout import Cursor, JobState, Replacement
+from coord.recipes.timetables.layout import JobState, Replacement
 from coord.recipes.timetables.schedules import known_schedule
 
 PERIODS_MAX: Final = 10
-RECORD_INTERVAL_SECONDS: Final = 600
-"""How often workers extend the evidence about a frequent schedule."""
+PERIOD_GROWTH: Final = 0.05
+"""A period is extended only by at least this fraction, so a frequent schedule costs few writes."""
+LASTING_SECONDS: Final = 3600
+"""If a worker is still there this long after a new schedule has replaced its own, both last side by side."""
+LASTING_AFTER_ROLLBACK_SECONDS: Final = 180
+"""The same after a rollback, which may have been a mere restart of the other schedule's worker."""
 
 
 def replace_schedules(state: JobState, texts: Iterable[str], by: str, now: int) -> JobState:
@@ -42,28 +45,40 @@ def _extended(replacement: Replacement, text: str, connected_s: int, now: int) -
     if schedule is None or schedule.after(begin) > now:
         return replacement
     if periods and schedule.after(recorded_until) > begin:  # no time has passed without a worker
-        if now < recorded_until + RECORD_INTERVAL_SECONDS:
-            return replacement
         begin = periods[-1][0]
+        if now - recorded_until < PERIOD_GROWTH * (recorded_until - begin):
+            return replacement
         periods = periods[:-1]
     return replacement._replace(periods=(*periods, (begin, now))[:PERIODS_MAX])
 
 
-def replaced_times(state: JobState, cursor: Cursor, before: int) -> list[int]:
-    """Return the first consecutive times in the backlog, up to `before`, at which another schedule was in
-    use. A time of both schedules is not among them, because the other one may still have to run it."""
-    replacement = cursor.replacement
+def replaced_periods(state: JobState, text: str, until: int) -> list[tuple[int, int]]:
+    """Return the periods, up to `until`, in which another schedule was in use instead of this one."""
+    replacement = state.schedules[text].replacement
     last = state.last
-    if replacement is None or last is None or (other := known_schedule(replacement.by)) is None:
+    if replacement is None or last is None:
+        return []
+    other = known_schedule(replacement.by)
+    cursor = state.schedules.get(replacement.by)
+    if other is None or cursor is None:
         return []
     if last.by or last.began_ms // 1000 < replacement.since_s or not other.has(last.due_s):
         return []  # the other schedule may not have run the job
+    # A time that the other schedule still has to run may be one of ours, too.
+    pending = min([*cursor.backlog, other.after(cursor.evaluated_s)])
+    until = min(until, pending - 1)
+    return [(begin, min(end, until)) for begin, end in replacement.periods if begin < until]
 
-    def is_replaced(due: int) -> bool:
-        was_running = any(begin < due <= end for begin, end in replacement.periods)
-        return was_running and due < before and not other.has(due)
 
-    return list(takewhile(is_replaced, dropwhile(lambda due: not is_replaced(due), cursor.backlog)))
+def is_replacement_over(state: JobState, text: str, started_s: int, now: int) -> bool:
+    """Whether an idle worker of this schedule shows that it is back, or that it lasts beside the other."""
+    replacement = state.schedules[text].replacement
+    if replacement is None:
+        return False
+    other = state.schedules.get(replacement.by)
+    was_new = other is not None and other.since_s == replacement.since_s
+    seconds = LASTING_SECONDS if was_new else LASTING_AFTER_ROLLBACK_SECONDS
+    return replacement.since_s < started_s or replacement.since_s + seconds < now
 
 
 def end_replacement(state: JobState, text: str, started_s: int, now: int) -> JobState:

@@ -74,7 +74,7 @@ class History:
 
     def __repr__(self):
         stays = [
-            (one.schedule, (one.start - MIDNIGHT) / 60, (one.stop - MIDNIGHT) / 60) for one in self.stays
+            (stay.schedule, (stay.start - MIDNIGHT) / 60, (stay.stop - MIDNIGHT) / 60) for stay in self.stays
         ]
         return f"<stays {stays}, in minutes, at {(self.now - MIDNIGHT) / 60}: {self.state}>"
 
@@ -172,14 +172,20 @@ class History:
                 assert not self.are_lasting, f"a lasting schedule was replaced: {self}"
         for due in self.replaced_times(stop, unhandled, before):
             assert due not in self.runs, f"a rollback has caught up on {due}: {self}"
-        # The cursor may be up to half an hour behind a time that another schedule has run.
-        if any(min(stay.stop, self.now) - max(stay.start, stop - HOUR / 2) > HOUR for stay in others):
+        if self.have_outlasted(others, stop):
             self.are_lasting = False
             return  # the schedule may have been forgotten
         for due in unhandled:
             assert due in self.runs or due in self.skips, f"{due} has no outcome: {self}"
             if due in missed[-self.missed :]:
                 assert due in self.runs or self.skips[due] == REPLACED, f"{due} has not run: {self}"
+
+    def have_outlasted(self, stays, stop):
+        """Whether these workers were there for an hour without a schedule whose worker had gone at `stop`."""
+        unused_from = stop - HOUR / 2  # its cursor may lag behind a time that another schedule has run
+        late = [stay for stay in stays if min(stay.stop, self.now) > unused_from + HOUR]
+        begin = max(unused_from, min((stay.start for stay in late), default=inf))
+        return any(min(stay.stop, self.now) - begin > HOUR for stay in late)
 
     def was_served(self, stays, begin, end):
         """Whether one of these workers was running in that period, and its schedule has run the job."""

@@ -554,15 +554,15 @@ def test_a_rollback_leaves_a_time_in_the_other_backlog_to_run() -> None:
     assert server.do_all(old._replace(started_s=int(server.now))) == [60]
 
 
-def test_an_idle_worker_records_a_frequent_schedule_every_ten_minutes() -> None:
+def test_an_idle_worker_records_a_frequent_schedule_less_and_less_often() -> None:
     server = Server(OLD)
-    monthly = job(schedule=schedule_from(cron="@monthly"))
+    yearly = job(schedule=schedule_from(every=365 * 86400))
     states = set()
-    for _ in range(60):
+    for _ in range(1440):
         server.now += 60
-        assert server.look(monthly) is None
+        assert server.look(yearly) is None
         states.add(server.state.encode())
-    assert len(states) == 7
+    assert 20 < len(states) < 120
 
 
 def test_times_that_another_schedule_has_run_are_not_recorded_as_skipped() -> None:

@@ -154,6 +154,44 @@ async def test_a_worker_without_a_connection_does_not_count_as_running(autojump_
         assert job.runs == [5, 10]
 
 
+async def test_a_further_worker_does_not_replace_a_lasting_schedule(job: Deployment) -> None:
+    async with working(job.worker(30)):
+        await job.sleep_until(10)
+        async with working(job.worker(45)):
+            await job.sleep_until(20)
+            await job.serve(job.worker(30), until=43)
+        await job.sleep_until(55)
+        await job.serve(job.worker(45), until=56)
+    assert job.runs == [30, 45]
+
+
+async def test_workers_that_stay_less_than_an_hour_forget_a_schedule(job: Deployment) -> None:
+    await job.serve(job.worker(2, 5), job.worker(80), until=3)
+    for until in (45, 90, 135):
+        await job.serve(job.worker(80), until=until)
+    await job.serve(job.worker(2, 5), until=136)
+    assert job.runs == [2, 80]
+
+
+async def test_a_worker_that_stops_after_its_run_leaves_its_evidence(job: Deployment) -> None:
+    await job.serve(job.worker(10), until=1)
+    worker = job.worker(5, run_minutes=10)
+    async with working(worker):
+        await job.sleep_until(12)
+        worker.stop()
+        await job.sleep_until(20)
+    await job.serve(job.worker(10), until=21)
+    assert job.runs == [5]
+
+
+async def test_a_rollback_of_a_frequent_schedule_has_one_record(job: Deployment) -> None:
+    await job.serve(job.worker(*range(10, 20)), until=1)
+    await job.serve(job.worker(5), until=30)
+    await job.serve(job.worker(*range(10, 20)), until=31)
+    history = await Timetable(job.zk, PATH).history("report")
+    assert [run.error for run in history if run.outcome == "skipped"] == ["another schedule was in use"]
+
+
 async def test_a_worker_of_two_lasting_schedules_catches_up(job: Deployment) -> None:
     async with working(job.worker(5)):
         await job.serve(job.worker(3, 10), until=4)

@@ -68,7 +68,7 @@ def due_times_after_change(
     entry: Any, previous: Crontab, current: Crontab, changed_at: datetime, now: datetime
 ) -> list[datetime]:
     """Like `due_times`, but without the times up to `changed_at` that the previous crontab lacks. If no
-    time remains although the previous crontab is overdue, all times count, so that its run is not lost."""
+    time remains although both crontabs are overdue, all times count, so that a run is not lost."""
     last_run_at = maybe_make_aware(entry.last_run_at).astimezone(UTC)
     zone = _zone_of(entry)
     times: list[datetime] = []
@@ -78,11 +78,20 @@ def due_times_after_change(
         before = _shared_times(old, new, last_run_at, min(changed_at, now))
         after = _shared_times(new, new, max(changed_at, last_run_at), now)
         times = list(islice(chain(before, after), TIMES_MAX + 1))
-        if not times and any(_shared_times(old, old, last_run_at, now)):
+        if not times and _are_both_overdue(old, new, last_run_at, now):
             times = list(islice(_shared_times(new, new, last_run_at, now), TIMES_MAX + 1))
     if len(times) > TIMES_MAX:
         times[-1] = now
     return times
+
+
+def _are_both_overdue(old: Any, new: Any, last_run_at: datetime, now: datetime) -> bool:
+    """The new crontab counts as overdue only if its time that is nearest to the missed one has passed."""
+    missed = next(_shared_times(old, old, last_run_at, now), None)
+    if missed is None:
+        return False
+    distance = _next_time(new, now) - missed
+    return any(_shared_times(new, new, max(last_run_at, missed - distance), now))
 
 
 def skip_repeated_hour(entry: Any) -> None:

@@ -364,6 +364,14 @@ def test_a_changed_crontab_catches_up_if_both_are_overdue(
 
 
 @pytest.mark.slow
+def test_a_time_that_has_moved_later_is_not_overdue_since_yesterday(make_app: MakeApp) -> None:
+    clock = Clock("2026-12-18T10:00:01Z")
+    assert lead_once(make_app(beat_schedule=at(clock, 10))) == []
+    clock.time = datetime.fromisoformat("2026-12-19T10:30Z")
+    assert lead_once(make_app(beat_schedule=at(clock, 11))) == []
+
+
+@pytest.mark.slow
 def test_a_time_after_the_change_is_sent_after_an_outage(make_app: MakeApp) -> None:
     clock = Clock("2026-12-19T08:00Z")
     assert lead_once(make_app(beat_schedule=at(clock, 20))) == []

@@ -69,7 +69,9 @@ async def is_standard_output(file: str | None) -> bool:
     if file is None:
         return True
     try:
-        return os.path.samestat(await trio.Path(file).stat(), os.fstat(sys.stdout.fileno()))
+        stat = await trio.Path(file).stat()
+        is_discarded = os.path.samestat(stat, await trio.Path(os.devnull).stat())
+        return os.path.samestat(stat, os.fstat(sys.stdout.fileno())) and not is_discarded
     except (OSError, ValueError):  # the file is gone, or standard output has no descriptor
         return False
 

@@ -483,3 +483,10 @@ def test_a_backup_to_standard_output_has_no_status_line(command: list[str]) -> N
     backup = subprocess.run([*command, "backup", "/dev/stdout"], capture_output=True, check=True)
     assert b"znodes as of" not in backup.stdout
     assert b"znodes as of" in backup.stderr
+
+
+@pytest.mark.slow
+def test_a_discarded_backup_is_silent(command: list[str]) -> None:
+    arguments = [*command, "backup", os.devnull]
+    backup = subprocess.run(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True)
+    assert backup.stderr == b""

@@ -152,13 +152,14 @@ class OnceExecutor(BaseExecutor):
         self._options = {"end_with_process": False, **options}  # a job's subprocess may outlive us
         self._jobs: dict[str, _JobState] = {}
         self._ended: Future[None] | None = None
-        self._held_events: Events | None = None
-        """While `shutdown` waits: the events of the one-time jobs that it has kept from starting."""
+        self._missed_events: Events = []
+        """The unsent events of the one-time jobs that a shutdown has kept from starting."""
 
     async def drain(self) -> None:
         """Start no more runs, and wait until the running jobs have ended and are recorded. Await it before
         you shut down an `AsyncIOScheduler`, which does not wait for its jobs."""
         await asyncio.shield(asyncio.wrap_future(self._stop()))
+        self._send_missed_events()
 
     # -- what APScheduler calls -----------------------------------------------------------------------
 
@@ -191,32 +192,38 @@ class OnceExecutor(BaseExecutor):
         cancel coroutines. With `wait`, return when the jobs have ended. A scheduler with an event loop waits
         only to record jobs that have already ended."""
         self._scheduler.remove_listener(self._on_event)
-        waits_for_jobs = wait and self._event_loop is None
-        # This thread holds the scheduler's locks, so a listener that needs them would block any other thread.
-        held_events: Events = []
-        self._held_events = held_events if waits_for_jobs else None
+        has_one_time_jobs = any(run.due.znode == DATES for run in list(self._runs))
         ended = self._stop()
         attempts = [attempt for run in list(self._runs) if (attempt := run.attempt) is not None]
         for attempt in attempts:
             attempt.cancel()
-        if waits_for_jobs:
-            try:
-                ended.result()
-                self._thread.join()
-                self._pool.shutdown()
-            finally:
-                self._held_events = None
-                for event in held_events:
-                    self._scheduler._dispatch_event(event)
+        if wait and self._event_loop is None:
+            ended.result()
+            self._thread.join()
+            self._pool.shutdown()
+            self._send_missed_events()
             return
         self._pool.shutdown(wait=False)
         deadline = time.monotonic() + RECORD_SECONDS / 2
         for attempt in attempts:
             if wait and attempt.result.done():  # uvicorn, for one, ends its process without joining threads
                 attempt.recorded.wait(deadline - time.monotonic())
-        if attempts:  # a coroutine can still complete, so the process has to wait for its record
+        # A coroutine can still complete, so the process has to wait for its record.
+        if attempts or has_one_time_jobs or self._missed_events:
             with suppress(RuntimeError):  # the interpreter is shutting down
-                threading.Thread(target=self._thread.join, args=[RECORD_SECONDS], daemon=False).start()
+                threading.Thread(target=self._finish_shutdown, daemon=False).start()
+
+    def _finish_shutdown(self) -> None:
+        self._thread.join(RECORD_SECONDS)
+        self._send_missed_events()
+
+    def _send_missed_events(self) -> None:
+        """The executor's loop must not do this, because it also records the completed jobs."""
+        with self._lock:
+            missed_events = self._missed_events
+            self._missed_events = []
+        for event in missed_events:
+            self._scheduler._dispatch_event(event)
 
     def submit_job(self, job: Any, run_times: list[datetime]) -> None:
         """Only runs that have started count towards `max_instances`. Runs that wait for their turn do not."""
@@ -338,10 +345,8 @@ class OnceExecutor(BaseExecutor):
             )
             return
         event = self._log_missed(run, "the scheduler was shut down")
-        if (held_events := self._held_events) is not None:
-            held_events.append(event)
-        else:
-            self._scheduler._dispatch_event(event)
+        with self._lock:
+            self._missed_events.append(event)
 
     def _log_missed(self, run: _Run, reason: str) -> Any:
         """Log a missed run, and return the event for the listeners."""

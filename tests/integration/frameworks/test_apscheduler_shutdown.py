@@ -83,3 +83,27 @@ def test_a_one_time_job_after_a_drain_is_missed(coord_server: ServerHandle) -> N
     process.submit("mail")
     process.scheduler.shutdown()
     assert process.missed == ["mail"]
+
+
+@pytest.mark.slow
+def test_a_listener_that_adds_a_missed_job_again_does_not_spin(coord_server: ServerHandle) -> None:
+    process = Process(coord_server)
+    process.scheduler.add_listener(lambda _: process.scheduler.add_job(int), events.EVENT_JOB_MISSED)
+    asyncio.run(process.executor.drain())
+    process.submit("first")
+    process.submit("second")
+    process.scheduler.shutdown()
+    assert process.missed == ["first", "second"]
+
+
+@pytest.mark.slow
+def test_a_slow_listener_does_not_hold_up_the_executor(coord_server: ServerHandle) -> None:
+    coord_server.kill()
+    process = Process(coord_server)
+    was_running = []
+    process.scheduler.add_listener(
+        lambda _: was_running.append(process.executor._thread.is_alive()), events.EVENT_JOB_MISSED
+    )
+    process.submit("mail")
+    process.scheduler.shutdown(wait=False)
+    assert wait_until(lambda: was_running) == [False]

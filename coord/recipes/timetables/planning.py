@@ -175,13 +175,15 @@ def _periods(state: JobState, job: Job, begin: int, now: int) -> Iterator[tuple[
     The result must not depend on how often workers have checked the job since the last run.
     """
     missed = "no worker was available"
-    for since, until in replaced_periods(state, job.schedule.text, min(job.started_s - job.late, now)):
+    last = state.last
+    has_waited = last is not None and last.ended_ms // 1000 >= now - job.late  # perhaps only for that run
+    replaced = [] if has_waited else replaced_periods(state, job.schedule.text, job.started_s - job.late)
+    for since, until in replaced:
         if begin < since:
             later = latest_due_times(job.schedule, since, now, job.missed)
             yield (begin := since), job.missed - len(later), missed
         if begin < until:
             yield (begin := until), 0, "another schedule was in use"
-    last = state.last
     if last is not None and 0 < (end := last.ended_ms // 1000) <= now:
         was_retried = last.failures > (last.outcome == FAILED)  # failed attempts count as part of the run
         if begin < (began := last.began_ms // 1000) and not was_retried:

@@ -246,24 +246,25 @@ class JobWorker:
     async def _record_without_claim(self) -> None:
         """Record our last result. No other worker has taken over, so the version check suffices."""
         assert self._result is not None
-        job = self._job_at(self._worker.clock.now_ms())
+        job = self._current_job()
         end = end_run(self.znode.state, job, self._result.ended_ms, self._result.error)
         await self.znode.write(None, end.state, end.ended)
 
-    def _job_at(self, now_ms: int) -> Job:
-        """Return the job with what this worker knows about itself, when the server's time is `now_ms`."""
+    def _current_job(self) -> Job:
+        """Return the job with what this worker knows about itself. That is the same with and without a claim,
+        or the worker could claim the job again and again for a step that it then does not take."""
         # A dead worker's claim blocks the job until its session ends. That delay must not cause a miss.
         job = self._job._replace(late=max(self._job.late, round(2 * self._zk.session.timeout)))
         if self._serves_since is None:
             return job
-        offset = now_ms / 1000 - trio.current_time()
+        offset = self._worker.clock.now_ms() / 1000 - trio.current_time()
         connected_at = max(self._serves_since, self._zk.session.connected_at)
         return job._replace(
             started_s=int(self._serves_since + offset), connected_s=int(connected_at + offset)
         )
 
     def _next(self, state: JobState, now_ms: int) -> Idle | Step:
-        step = next_step(state, self._job_at(now_ms), now_ms)
+        step = next_step(state, self._current_job(), now_ms)
         if isinstance(step, Idle):
             step = advance_idle_cursor(state, self._job, now_ms, is_starting=self._is_starting) or step
         if isinstance(step, Idle):
@@ -482,7 +483,7 @@ class JobWorker:
                     raise grant.loss("another worker has taken over the run")
                 return run if run == begun_run else None
             now_ms = claim.now_ms()
-            end = end_run(self.znode.state, self._job_at(now_ms), ended_ms, error)
+            end = end_run(self.znode.state, self._current_job(), ended_ms, error)
             following = self._next(end.state, now_ms)
             if (
                 isinstance(following, Step)

@@ -197,7 +197,8 @@ class History:
         in_turns = all(first.stop < second.start for first, second in combinations(self.stays, 2))
         if not in_turns or len({stay.schedule for stay in self.stays}) != 2:
             return []
-        if not any(ran_at > stop for _, ran_at in before.runs.values()):
+        last_run = max((ran_at for _, ran_at in before.runs.values()), default=0)
+        if not stop < last_run < self.now - LATE_SECONDS:  # otherwise the worker may have waited for that run
             return []
         since = [stay for stay in self.stays[:-1] if stay.start > stop]
         late = [due for due in times if due < self.now - LATE_SECONDS]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from datetime import datetime, timedelta
+from functools import partial
 
 import pytest
 import trio
@@ -190,6 +191,16 @@ async def test_a_rollback_of_a_frequent_schedule_has_one_record(job: Deployment)
     await job.serve(job.worker(*range(10, 20)), until=31)
     history = await Timetable(job.zk, PATH).history("report")
     assert [run.error for run in history if run.outcome == "skipped"] == ["another schedule was in use"]
+
+
+async def test_a_new_worker_that_has_waited_for_a_run_is_no_rollback(job: Deployment) -> None:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(partial(job.serve, job.worker(10), until=21))
+        await job.sleep_until(1)
+        async with working(job.worker(5, run_minutes=30)):
+            await job.sleep_until(20)
+            await job.serve(job.worker(10), until=37)
+    assert job.runs == [5, 10]
 
 
 async def test_a_worker_of_two_lasting_schedules_catches_up(job: Deployment) -> None:

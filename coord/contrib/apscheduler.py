@@ -54,6 +54,8 @@ DAY_SECONDS: Final = 86400.0
 BACKLOG_MAX: Final = 100
 """How many runs of a job may wait in one scheduler, unless `max_instances` is higher."""
 
+_LISTENER_SECONDS: Final = 1.0
+"""How long a shutdown waits for the listeners of the jobs that it reports as missed."""
 _DATE_REQUESTS_MAX: Final = 10
 """How many date jobs of one scheduler request their turns at the same time."""
 _BULK_EVENTS: Final = (
@@ -159,7 +161,8 @@ class OnceExecutor(BaseExecutor):
         """Start no more runs, and wait until the running jobs have ended and are recorded. Await it before
         you shut down an `AsyncIOScheduler`, which does not wait for its jobs."""
         await asyncio.shield(asyncio.wrap_future(self._stop()))
-        self._send_missed_events()
+        if self._missed_events:
+            await asyncio.to_thread(self._send_missed_events)
 
     # -- what APScheduler calls -----------------------------------------------------------------------
 
@@ -218,12 +221,21 @@ class OnceExecutor(BaseExecutor):
         self._send_missed_events()
 
     def _send_missed_events(self) -> None:
-        """The executor's loop must not do this, because it also records the completed jobs."""
+        """Call the listeners in a thread of their own, and wait only briefly. A listener may be slow, or may
+        need the locks or the event loop of the code that shuts down."""
         with self._lock:
             missed_events = self._missed_events
             self._missed_events = []
-        for event in missed_events:
-            self._scheduler._dispatch_event(event)
+
+        def send() -> None:
+            for event in missed_events:
+                self._scheduler._dispatch_event(event)
+
+        if missed_events:
+            with suppress(RuntimeError):  # the interpreter is shutting down
+                sender = threading.Thread(target=send, name="coord missed jobs", daemon=True)
+                sender.start()
+                sender.join(_LISTENER_SECONDS)
 
     def submit_job(self, job: Any, run_times: list[datetime]) -> None:
         """Only runs that have started count towards `max_instances`. Runs that wait for their turn do not."""

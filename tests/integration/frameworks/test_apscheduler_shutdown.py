@@ -49,6 +49,7 @@ def test_each_one_time_job_runs_or_is_missed(coord_server: ServerHandle) -> None
     process.scheduler.resume()
     wait_until(lambda: process.executed and len(process.submitted) == len(ids))
     process.scheduler.shutdown()
+    wait_until(lambda: len(process.executed + process.missed) >= len(ids))
     assert sorted(process.executed + process.missed) == ids
 
 
@@ -60,8 +61,7 @@ def test_only_one_time_jobs_are_missed_during_an_outage(coord_server: ServerHand
     process.submit("report", "interval", hours=1, next_run_time=datetime.now(UTC))
     process.submit("mail")
     process.scheduler.shutdown(wait)
-    wait_until(lambda: process.missed)
-    assert process.missed == ["mail"]
+    assert wait_until(lambda: process.missed) == ["mail"]
 
 
 @pytest.mark.slow
@@ -74,7 +74,7 @@ def test_a_listener_can_call_the_scheduler_during_the_shutdown(coord_server: Ser
     shutdown.start()
     shutdown.join(WAIT_SECONDS)
     assert not shutdown.is_alive()
-    assert process.missed == ["mail"]
+    assert wait_until(lambda: process.missed) == ["mail"]
 
 
 def test_a_one_time_job_after_a_drain_is_missed(coord_server: ServerHandle) -> None:
@@ -82,7 +82,7 @@ def test_a_one_time_job_after_a_drain_is_missed(coord_server: ServerHandle) -> N
     asyncio.run(process.executor.drain())
     process.submit("mail")
     process.scheduler.shutdown()
-    assert process.missed == ["mail"]
+    assert wait_until(lambda: process.missed) == ["mail"]
 
 
 @pytest.mark.slow
@@ -93,6 +93,7 @@ def test_a_listener_that_adds_a_missed_job_again_does_not_spin(coord_server: Ser
     process.submit("first")
     process.submit("second")
     process.scheduler.shutdown()
+    wait_until(lambda: len(process.missed) >= 2)
     assert process.missed == ["first", "second"]
 
 
@@ -107,3 +108,18 @@ def test_a_slow_listener_does_not_hold_up_the_executor(coord_server: ServerHandl
     process.submit("mail")
     process.scheduler.shutdown(wait=False)
     assert wait_until(lambda: was_running) == [False]
+
+
+@pytest.mark.slow
+def test_a_blocked_listener_does_not_block_the_shutdown(coord_server: ServerHandle) -> None:
+    coord_server.kill()
+    process = Process(coord_server)
+    has_shut_down = threading.Event()
+    waits = []
+    process.scheduler.add_listener(
+        lambda _: waits.append(has_shut_down.wait(WAIT_SECONDS)), events.EVENT_JOB_MISSED
+    )
+    process.submit("mail")
+    process.scheduler.shutdown()
+    has_shut_down.set()
+    assert wait_until(lambda: waits) == [True]

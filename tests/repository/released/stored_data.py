@@ -227,7 +227,7 @@ def run_beat(hosts: str, names: Sequence[str]) -> dict[str, object]:
     return _run_entries(hosts, "shop", dict.fromkeys(names, entry))
 
 
-def run_crontabs(hosts: str, hours: Mapping[str, int], **settings: object) -> dict[str, object]:
+def run_crontabs(hosts: str, hours: Mapping[str, object], **settings: object) -> dict[str, object]:
     """Run Celery's beat with a crontab for each name in `hours`, which is due at that hour on June 1."""
     entries = {
         name: {"schedule": crontab(0, hour, day_of_month=1, month_of_year=6), "last_run_at": PAST}

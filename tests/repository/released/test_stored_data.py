@@ -200,7 +200,9 @@ def test_celery_beat_does_not_send_a_task_again(local: Opened) -> None:
 
 @pytest.mark.slow
 @since("078973dc")
-def test_celery_beat_notices_that_a_stored_crontab_has_changed(own_samples: Path) -> None:
+def test_celery_beat_notices_that_a_stored_crontab_has_changed(
+    own_samples: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     with (
         server_in_thread(data_dir=own_samples / "local") as server,
         blocking.connect(server.connect_string, timeout=40) as zk,
@@ -210,8 +212,10 @@ def test_celery_beat_notices_that_a_stored_crontab_has_changed(own_samples: Path
         assert moved.crontab == Crontab(("0", "10", "*", "1", "6"), "Europe/Berlin")
         assert moved.handled_until > moved.last_run_at
 
-        result = stored_data.run_crontabs(server.connect_string, {"kept": 11, "new": 11})
-        assert result["sent"] == ["new"]
+        result = stored_data.run_crontabs(server.connect_string, {"kept": "8,9", "new": "8,9"})
+        assert result["sent"] == ["kept", "new"]
+        assert "kept has been due since 2020-06-01 07:00" in caplog.text, "the stored crontab has only 09:00"
+        assert "new has been due since 2020-06-01 06:00" in caplog.text
 
 
 def test_apscheduler_does_not_run_a_due_time_again(local: Opened) -> None:
@@ -328,6 +332,8 @@ def test_a_member_continues_its_lineage(own_samples: Path) -> None:
         blocking.connect(f"{HOST}:{ports[2]}") as zk,
     ):
         written = zk.set("/app/config", b"new").mzxid
+        # A member saves its watermark in the background, and gives the last save only a second.
+        wait_until(lambda: load_lineage(directory)[2] >= written, "the watermark is saved")
     _, later_tags, later_watermark = load_lineage(directory)
     assert later_tags[: len(tags)] == tags
     assert len(later_tags) > len(tags)

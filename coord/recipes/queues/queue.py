@@ -346,7 +346,7 @@ class Queue:
 
         `grace` is the number of seconds in which `fn` may finish its item after `stop`, by default without a
         limit. Cancelling this call cancels `fn` at once. `hold_at_most` applies to each item, as in `take`.
-        An item for which `fn` hangs occupies at most two tasks, and is retried only if that leaves another.
+        If `fn` hangs, at most one further call gets that item, and only if other items can still run.
 
         Inside the function of `Election.run` or `Partitioner.run`, a request to stop that function also stops
         this call, which then has to end within the function's grace period.

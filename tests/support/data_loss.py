@@ -11,11 +11,12 @@ from coord.testing import embedded_server
 
 
 @asynccontextmanager
-async def client_of_server_that_loses_its_data(set_up=None, **options):
+async def client_of_server_that_loses_its_data(set_up=None, pause=0, **options):
     """Yield a client, and a function that replaces its server by an empty one.
 
     `set_up` is called with each server's first client and the server's number, counting from 1, so its writes
-    get the same zxids on every server. `options` are passed to `connect`.
+    get the same zxids on every server. The next server starts after `pause` seconds. `options` are passed to
+    `connect`.
     """
     async with trio.open_nursery() as nursery:
 
@@ -32,6 +33,7 @@ async def client_of_server_that_loses_its_data(set_up=None, **options):
             nonlocal must_stop, has_stopped, servers
             must_stop.set()
             await has_stopped.wait()
+            await trio.sleep(pause)
             must_stop = trio.Event()
             has_stopped = trio.Event()
             servers += 1

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 import trio
 
@@ -114,12 +112,9 @@ async def test_a_view_of_lost_topics_is_stale():
         assert view.stale
 
 
-@pytest.fixture(params=["other timestamps", "same timestamps"])
-def timestamps(request, monkeypatch):
-    if request.param == "same timestamps":
-        now = time.time_ns()
-        monkeypatch.setattr(time, "time_ns", lambda: now)
-        monkeypatch.setattr(time, "time", lambda: now / 1e9)
+@pytest.fixture(params=[1, 0], ids=["other timestamps", "same timestamps"])
+def pause(request):
+    """In virtual time, two servers give their writes the same timestamps unless time passes in between."""
     return request.param
 
 
@@ -129,9 +124,9 @@ async def write_settings(zk, number):
 
 
 @pytest.mark.slow
-async def test_watches_yield_a_new_value_with_the_same_zxids(timestamps):
+async def test_watches_yield_a_new_value_with_the_same_zxids(pause):
     async with (
-        client_of_server_that_loses_its_data(write_settings) as (zk, lose_data),
+        client_of_server_that_loses_its_data(write_settings, pause) as (zk, lose_data),
         zk.watch_data("/settings") as nodes,
         zk.watch_exists("/settings") as stats,
     ):
@@ -143,14 +138,13 @@ async def test_watches_yield_a_new_value_with_the_same_zxids(timestamps):
             assert await stats.receive() == new.stat
     assert new.data == b"db2"
     assert new.stat.mzxid == old.stat.mzxid
-    assert (new.stat == old.stat) == (timestamps == "same timestamps")
+    assert (new.stat == old.stat) == (pause == 0)
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("timestamps")
-async def test_a_cache_gets_new_values_and_children_with_the_same_zxids():
+async def test_a_cache_gets_new_values_and_children_with_the_same_zxids(pause):
     async with (
-        client_of_server_that_loses_its_data(write_settings) as (zk, lose_data),
+        client_of_server_that_loses_its_data(write_settings, pause) as (zk, lose_data),
         Cache(zk, "/settings") as cache,
     ):
         await lose_data()
@@ -159,10 +153,9 @@ async def test_a_cache_gets_new_values_and_children_with_the_same_zxids():
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("timestamps")
-async def test_the_console_lists_new_children_with_the_same_zxids():
+async def test_the_console_lists_new_children_with_the_same_zxids(pause):
     cache = ChildListCache()
-    async with client_of_server_that_loses_its_data(write_settings) as (zk, lose_data):
+    async with client_of_server_that_loses_its_data(write_settings, pause) as (zk, lose_data):
         assert (await cache.get(zk, "/settings")).names == ["child1"]
         await lose_data()
         await until_next_session(zk, 1)
@@ -170,12 +163,11 @@ async def test_the_console_lists_new_children_with_the_same_zxids():
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("timestamps")
-async def test_a_semaphore_obeys_a_new_limit_with_the_same_zxid():
+async def test_a_semaphore_obeys_a_new_limit_with_the_same_zxid(pause):
     async def store_limit(zk, number):
         await zk.create("/job", b"5" if number == 1 else b"1")
 
-    async with client_of_server_that_loses_its_data(store_limit) as (zk, lose_data):
+    async with client_of_server_that_loses_its_data(store_limit, pause) as (zk, lose_data):
         semaphore = Semaphore(zk, "/job", None)
         async with semaphore:
             pass
@@ -188,14 +180,13 @@ async def test_a_semaphore_obeys_a_new_limit_with_the_same_zxid():
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("timestamps")
-async def test_topics_with_the_same_zxids_are_read_again():
+async def test_topics_with_the_same_zxids_are_read_again(pause):
     async def write_topic(zk, broker):
         await zk.create(topic_path("orders"), encode_topic(TopicRecord({0: (broker,)})), make_parents=True)
         state = PartitionState(leader=broker, leader_epoch=0, isr=(broker,), controller_epoch=1)
         await zk.create(state_path("orders", 0), encode_state(state), make_parents=True)
 
-    async with client_of_server_that_loses_its_data(write_topic) as (zk, lose_data):
+    async with client_of_server_that_loses_its_data(write_topic, pause) as (zk, lose_data):
         records = TopicRecords(zk, "")
         async with Topics(zk).watch() as views:
             (partition,) = (await views.receive()).led_by(1)

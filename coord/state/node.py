@@ -103,13 +103,6 @@ def new_siblings(node: Node, contents: Iterable[bytes | None]) -> Iterator[Node]
         yield sibling
 
 
-def next_version(version: int) -> int:
-    """Return the next version. It wraps like Java's int, and skips -1, which means "any" (ZOOKEEPER-4743)."""
-    if version == 0x7FFFFFFF:
-        return -0x80000000
-    return 0 if version == -2 else version + 1
-
-
 pack_first: Final = Struct(">qqiiqI?").pack
 """Packs czxid, mzxid, version, aversion, owner, the ACL's checksum, and whether the data is null."""
 pack_second: Final = Struct(">qqqqq").pack

@@ -19,13 +19,14 @@ from typing import Any, Final
 
 from coord.limits import CACHED_REPLIES_BYTES_MAX, CACHED_REPLIES_MAX, CACHED_REPLY_BYTES_MAX, PATHS_PER_COST
 from coord.state.acl import OPEN_UNSAFE, READ_UNSAFE, AccessList, AccessLists
-from coord.state.node import Node, hash_of, new_siblings, next_version, sum_of_hashes, sum_of_sibling_hashes
+from coord.state.node import Node, hash_of, new_siblings, sum_of_hashes, sum_of_sibling_hashes
 from coord.state.pagination import Paginator
 from coord.state.quotas import QUOTA, Quota, Quotas, quota_target, update_usage
 from coord.state.selection import ChildIndexes
 from coord.state.steps import READ_STEP, STEP, ReadSteps
 from coord.wire.jute import pack_int
 from coord.wire.paths import ROOT, parent_of
+from coord.wire.records import next_version
 
 CONFIG: Final = "/zookeeper/config"
 BUILT_IN: Final = frozenset({ROOT, "/zookeeper", QUOTA, CONFIG})

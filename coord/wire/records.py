@@ -128,6 +128,13 @@ TTL_OWNER: Final = -(1 << 56)
 UNSIGNED: Final = 0xFFFF_FFFF_FFFF_FFFF
 
 
+def next_version(version: int) -> int:
+    """Return the next version. It wraps like Java's int, and skips -1, which means "any" (ZOOKEEPER-4743)."""
+    if version == 0x7FFFFFFF:
+        return -0x80000000
+    return 0 if version == -2 else version + 1
+
+
 def in_hex(number: int) -> str:
     """Format a session id or a zxid as unsigned hexadecimal. On the wire and in a `Stat`, both are signed."""
     return f"0x{number & UNSIGNED:x}"

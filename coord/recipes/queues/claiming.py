@@ -48,11 +48,12 @@ from coord.recipes.queues.dead_letters import DeadLetters, tries_of
 from coord.recipes.queues.delays import DelayedItems
 from coord.recipes.queues.front import QueueFront
 from coord.recipes.queues.hung_items import RunningCalls
-from coord.recipes.queues.item import LOCK_VERSION, Item, ItemClaim, delete_lock, next_version
+from coord.recipes.queues.item import LOCK_VERSION, Item, ItemClaim, delete_lock
 from coord.recipes.queues.layout import (
     QueueLayout,
     child_path,
 )
+from coord.wire.records import next_version
 
 CLAIM_SECONDS: Final = 1.0
 """How long after its timeout `take` may still finish the requests that claim an item, or refund it."""

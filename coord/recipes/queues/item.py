@@ -32,7 +32,8 @@ from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.release import release_through, release_znode
 from coord.recipes.errors import BadEntry, OutcomeUnknown
 from coord.recipes.queues.dead_letters import DeadLetters
-from coord.recipes.queues.layout import INT32_MAX, QueueLayout, child_path
+from coord.recipes.queues.layout import QueueLayout, child_path
+from coord.wire.records import next_version
 
 CONSUMED: Final = b" consumed"
 """Appended to the lock znode's data when the item is consumed together with other writes."""
@@ -41,11 +42,6 @@ LOCK_VERSION: Final = 1
 """The version of coord's lock znodes, which are created and then filled. Other libraries leave it at 0."""
 
 _OWN_OPERATIONS: Final = 2  # those on the lock and the entry, which precede the caller's writes
-
-
-def next_version(version: int) -> int:
-    """Return the version after one write. It wraps around in 32 bits, and coord's servers skip -1."""
-    return {INT32_MAX: -INT32_MAX - 1, -2: 0}.get(version, version + 1)
 
 
 class ItemClaim(NamedTuple):

@@ -11,7 +11,7 @@ from coord.errors import ErrorCode
 from coord.state import tree
 from coord.state.feature_levels import UNUSED_CONTAINERS
 from coord.state.machine import Machine
-from coord.state.node import Node, next_version
+from coord.state.node import Node
 from coord.wire.jute import pack_int, pack_long
 from coord.wire.records import (
     ACL,
@@ -28,6 +28,7 @@ from coord.wire.records import (
     SetDataRequest,
     Stat,
     encode_multi,
+    next_version,
 )
 from tests.unit.state.applier import OPEN, OTHER, SESSION, Applier, only, reapable
 

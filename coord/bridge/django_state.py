@@ -37,7 +37,7 @@ def close_database_connections() -> None:
 def close_redis_connections() -> None:
     """Close the idle connections of each `RedisCache` of the current context. Its own `close` does nothing,
     and only the garbage collector frees them. Other backends are freed with the context."""
-    with suppress(Exception):  # with an unknown version of Django or redis-py, that still happens
+    with suppress(Exception):  # an unknown version of Django or redis-py leaves them to the collector
         caches = _configured_handler("django.core.cache", "caches")
         for alias in caches or ():
             backend: Any = getattr(caches._connections, alias, None)

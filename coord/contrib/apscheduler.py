@@ -211,7 +211,7 @@ class OnceExecutor(BaseExecutor):
         for attempt in attempts:
             if wait and attempt.result.done():  # uvicorn, for one, ends its process without joining threads
                 attempt.recorded.wait(deadline - time.monotonic())
-        # A coroutine can still complete, so the process has to wait for its record.
+        # The process has to wait for the record of a coroutine that still completes, and for missed events.
         if attempts or has_one_time_jobs or self._missed_events:
             with suppress(RuntimeError):  # the interpreter is shutting down
                 threading.Thread(target=self._finish_shutdown, daemon=False).start()

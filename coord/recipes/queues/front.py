@@ -76,7 +76,7 @@ class QueueFront:
         self._lock_changes = 0  # the last cversion of the parent of the locks
         self._has_competitors = False
         self._has_missed = False  # whether an entry has turned out to be gone since the last claim
-        self._batch_ended: trio.Event | None = None  # set while one of our tasks reads a batch
+        self._batch_ended: trio.Event | None = None  # None unless one of our tasks is reading a batch
         self._quiet_until = -math.inf  # the earliest time for the next warning about an unreadable entry
 
     async def read(self, taken: str, watch: Watch | None, *, skips_unreadable: bool) -> Take | Wait:

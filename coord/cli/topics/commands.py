@@ -24,6 +24,7 @@ from coord.recipes.base.timeouts import NO_LIMIT, WaitLimit
 from coord.recipes.kafka.inspection import Inspector, targets_of
 from coord.recipes.kafka.plan_execution import PlanExecution
 from coord.recipes.kafka.records import CLUSTER_ID, Replicas, check_topic, deletion_marker_path
+from coord.recipes.kafka.reports import topics_command
 from coord.recipes.kafka.unclean_election import UncleanElection
 from coord.recipes.kafka.views import BrokerView
 from coord.tools.command_io import Output
@@ -193,7 +194,8 @@ async def _execute(topics: Topics, out: Output, moves: Sequence[Move], batch_siz
     try:
         return await execution.run(NO_LIMIT)
     except trio.Cancelled:
-        advice = "Run the command again for the rest, or stop them with `coord topics cancel`."
+        command = topics_command(topics.chroot, "cancel", "--all")
+        advice = f"Run the command again for the rest, or stop all pending moves with `{command}`."
         out(Note(f"{execution.progress}. The pending moves continue. {advice}"))
         raise
 
@@ -209,43 +211,58 @@ async def elect(
     force: bool,
 ) -> None:
     topics = Topics(zk, chroot)
-    who = "the new leader" if broker is None else f"broker {broker}"
-    warning = f"{key} loses every write that {who} lacks, even if it was acknowledged"
     if broker is not None and leader_epoch is not None:  # any other election refuses an unknown broker
         await _warn_of_unknown_brokers(topics, out, [broker])
     if not force:
-        await _preview_election(topics, out, UncleanElection(key, broker, leader_epoch))
-        raise ExitWith(FAILED, f"in this election, {warning}: add --force to accept that")
-    out(Note(f"warning: in this election, {warning}"))
+        leader = await _preview_election(topics, out, UncleanElection(key, broker, leader_epoch))
+        raise ExitWith(FAILED, f"{_describe_loss(key, leader)}: add --force to accept that")
+    out(Note(f"warning: {_describe_loss(key, broker)}"))
     state = await topics.elect_unclean(key, broker, leader_epoch=leader_epoch)
     fields = {**key._asdict(), "leader": state.leader, "leader_epoch": state.leader_epoch}
     out(Outcome(f"broker {state.leader} leads {key} in epoch {state.leader_epoch}", fields))
 
 
-async def _preview_election(topics: Topics, out: Output, election: UncleanElection) -> None:
-    """Print the partition, and fail with the reason if its condition does not allow the election."""
+def _describe_loss(key: TopicPartition, leader: int | None) -> str:
+    who = "the new leader" if leader is None else f"broker {leader}"
+    return f"in this election, {key} loses every write that {who} lacks, even if it was acknowledged"
+
+
+async def _preview_election(topics: Topics, out: Output, election: UncleanElection) -> int | None:
+    """Print the partition and its candidates, and return the broker that would lead. Fail with the reason if
+    the partition's condition does not allow the election."""
     key = election.which
     report = await topics.describe([key.topic])
-    _print_problems(out, report)
+    for subject, problem in report.problems:
+        if subject in (key.topic, str(key)):
+            out(ProblemLine(subject, problem))
     if (partition := report.partitions.get(key)) is None:
         record = report.view.topics.get(key.topic)
         if record is None or not election.applies_to(record):
             raise NoNode(f"there is no partition {key}")
         out(Note(f"this election appends the partition {key} to its topic"))
-        return
+        return election.broker
     out(PartitionLine(key, partition))
+    candidates = await _inspector(topics).describe_disks(key, report.view.topics[key.topic])
+    live = await _inspector(topics).live_brokers()
     try:
-        election.decide(partition.replicas, partition.state, await _inspector(topics).live_brokers())
+        leader, _ = election.decide(tuple(candidates), partition.state, live)
     except ValueError as error:
         raise ExitWith(FAILED, str(error)) from None
+    for broker, disk in candidates.items():
+        if broker in live:
+            out(Note(f"broker {broker} is a candidate: {disk}"))
+    choice = ", unless you name another with --broker" if election.broker is None else ""
+    out(Note(f"broker {leader} would lead{choice}"))
+    return leader
 
 
 async def _wait_for_deletion(topics: Topics, topic: str, timeout: float | None) -> None:
     check_topic(topic)
     if not await _inspector(topics).wait_for_deletion(topic, WaitLimit.start(timeout), only_pending=True):
+        command = topics_command(topics.chroot, "delete", operand=topic)
         raise ExitWith(
             FAILED,
-            f"the topic {topic} exists, and no deletion is pending: run `coord topics delete`, and check "
+            f"the topic {topic} exists, and no deletion is pending: run `{command}`, and check "
             "delete.topic.enable if the controller is Kafka's",
         )
 

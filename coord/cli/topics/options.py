@@ -253,7 +253,7 @@ def elect(partition: str, broker: int | None, leader_epoch: int | None, force: b
     """Elect an out-of-sync replica, losing writes.
 
     This is an unclean election for one offline partition. The writes that the new leader lacks are lost for
-    good. Without --force, the command only prints the partition and a warning, and exits with 1.
+    good. Without --force, the command only prints the candidates and its choice, and exits with 1.
     """
     if leader_epoch is not None and broker is None:
         raise click.UsageError("--leader-epoch needs --broker")

@@ -14,7 +14,7 @@ from coord.cli.job import ExitWith
 from coord.cli.topics.commands import FAILED
 from coord.cli.topics.results import id_list, replication_factors
 from coord.recipes import RecoveryPlan, TopicPartition, Topics, WrongCluster
-from coord.recipes.kafka.recovery_plans import topics_command
+from coord.recipes.kafka.reports import topics_command
 from coord.tools.command_io import Output
 from coord.tools.formats import counted, printable
 from coord.tools.results import Note, Outcome

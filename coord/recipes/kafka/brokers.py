@@ -67,7 +67,7 @@ from coord.recipes.kafka.cluster_id import (
     write_cluster_id,
 )
 from coord.recipes.kafka.controller_term import Term, as_controller
-from coord.recipes.kafka.disks import add_disk_id, check_disk_id
+from coord.recipes.kafka.disks import add_disk_id
 from coord.recipes.kafka.leadership import lead_partitions
 from coord.recipes.kafka.partition_grant import PartitionGrant
 from coord.recipes.kafka.records import (
@@ -81,6 +81,7 @@ from coord.recipes.kafka.records import (
     TopicPartition,
     broker_path,
     check_broker,
+    check_disk_id,
     check_int,
     decode_shutdown,
     encode_broker,
@@ -141,6 +142,15 @@ class _BrokerNode(KeptNode):
         self._info = info
         self._identity = identity
         self._disk_id = disk_id
+        self._is_replacing_disk = False  # stays true after a lost reply, whose retry finds the new ID
+
+    async def create(self) -> OwnZnode:
+        znode = await super().create()
+        if self._is_replacing_disk:
+            self._is_replacing_disk = False
+            text = "broker %s has registered with another disk (%r), so its former data counts as lost"
+            logger.warning(text, self._info.id, self._disk_id)
+        return znode
 
     async def _create_znode(self) -> Stat | None:
         session = self._zk.session
@@ -170,7 +180,8 @@ class _BrokerNode(KeptNode):
             transaction.set(self._parent, parent_data)
         if self._disk_id is not None:
             assert self._info.id is not None
-            await add_disk_id(self._zk, self._registry.chroot, transaction, self._info.id, self._disk_id)
+            if await add_disk_id(self._zk, self._registry.chroot, transaction, self._info.id, self._disk_id):
+                self._is_replacing_disk = True
         # Create the znode empty and then fill it: only the reply to a set has the Stat with the epoch.
         transaction.create(self.path, None, ephemeral=True)
         transaction.set(self.path, data, version=0)

@@ -18,23 +18,12 @@ from coord.recipes.kafka.records import DISKS, decode_disk, disk_path, encode_di
 
 logger = logging.getLogger("recipes")
 
-DISK_ID_CHARACTERS_MAX: Final = 1000
-
 _UNREADABLE: Final = "cannot read %s, so a broker that has lost its disk can be elected: correct the ACL"
 
 
-def check_disk_id(disk_id: object) -> None:
-    """Outer spaces are refused, because a stray newline from a file would look like another disk."""
-    is_text = isinstance(disk_id, str) and disk_id == disk_id.strip()
-    if not is_text or not 0 < len(str(disk_id)) <= DISK_ID_CHARACTERS_MAX:
-        raise ValueError(
-            f"expected a disk ID of 1 to {DISK_ID_CHARACTERS_MAX} characters without outer spaces, got "
-            f"{disk_id!r:.100}: pass a string such as str(uuid.uuid4()), and store it with the broker's data"
-        )
-
-
-async def add_disk_id(zk: Client, chroot: str, transaction: Transaction, broker: int, disk_id: str) -> None:
-    """Make a registration's `transaction` record the broker's disk. Raises `NoAuth` and `BadRecord`."""
+async def add_disk_id(zk: Client, chroot: str, transaction: Transaction, broker: int, disk_id: str) -> bool:
+    """Make a registration's `transaction` record the broker's disk, and return whether that replaces
+    another one. Raises `NoAuth` and `BadRecord`."""
     path = chroot + disk_path(broker)
     try:
         with expecting(zk, NoNode):
@@ -42,11 +31,12 @@ async def add_disk_id(zk: Client, chroot: str, transaction: Transaction, broker:
     except NoNode:
         await zk.ensure_path(chroot + DISKS)
         transaction.create(path, encode_disk(disk_id))
-        return
+        return False
     if decode_disk(path, data) == disk_id:
         transaction.check(path, stat.version)
-    else:
-        transaction.set(path, encode_disk(disk_id), version=stat.version)
+        return False
+    transaction.set(path, encode_disk(disk_id), version=stat.version)
+    return True
 
 
 async def list_disks(zk: Client, chroot: str) -> list[int]:

@@ -20,7 +20,7 @@ from coord.recipes.kafka import views
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.damage import read_znodes
 from coord.recipes.kafka.disks import read_replaced_records
-from coord.recipes.kafka.partition_rules import origin_of
+from coord.recipes.kafka.partition_rules import oldest_disk_first, origin_of
 from coord.recipes.kafka.records import (
     BROKERS,
     CONTROLLER,
@@ -39,7 +39,13 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
-from coord.recipes.kafka.reports import ClusterReport, PartitionReport, explain_lost_disk, report_partition
+from coord.recipes.kafka.reports import (
+    ClusterReport,
+    PartitionReport,
+    explain_disk,
+    explain_lost_disk,
+    report_partition,
+)
 from coord.recipes.kafka.topic_views import read_view
 
 _NO_CONTROLLER: Final = "there is no controller"
@@ -121,8 +127,20 @@ class Inspector:
         for key, isr in offline.items():
             replaced = {broker: stats[broker].mtime for broker in partitions[key].replicas if broker in stats}
             if replaced or not isr:
-                problems.append((str(key), explain_lost_disk(key, isr, replaced)))
+                problems.append((str(key), explain_lost_disk(self._chroot, key, isr, replaced)))
         return problems
+
+    async def describe_disks(self, key: TopicPartition, record: TopicRecord) -> dict[int, str]:
+        """Describe the disk of each of the partition's replicas, in the order for an unclean election."""
+        replicas = record.replicas[key.partition]
+        adding = record.adding.get(key.partition, ())
+        _, record_stat = await self._zk.get(self._chroot + topic_path(key.topic))
+        stats = await read_replaced_records(self._zk, self._chroot, replicas)
+        replacements = {broker: stat.mzxid for broker, stat in stats.items()}
+        return {
+            broker: explain_disk(stats.get(broker), is_being_added=broker in adding)
+            for broker in oldest_disk_first(replicas, replacements, adding, record_stat.mzxid)
+        }
 
     async def damaged_topics(self, valid: Collection[str]) -> dict[str, str]:
         """The reasons why topics other than the `valid` ones have no valid record. This reads no states."""

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from coord.recipes.base.json_data import parse_json
-from coord.recipes.kafka.records import INT_MAX, check_int, check_topic
+from coord.recipes.kafka.records import INT_MAX, check_disk_id, check_int, check_topic
 
 NO_EPOCH: Final = -1
 _LENGTH_MAX: Final = 2**63 - 1
@@ -32,6 +32,7 @@ class Inventory(NamedTuple):
     cluster_id: str
     broker_id: int
     replicas: Sequence[InventoryReplica]
+    disk_id: str | None
 
 
 def parse_inventory(source: str, data: bytes) -> Inventory:
@@ -48,7 +49,9 @@ def parse_inventory(source: str, data: bytes) -> Inventory:
             raise ValueError(f"version must be 1, got {reprlib.repr(version)}")
         _check_text("cluster_id", cluster_id)
         check_int("broker_id", broker_id)
-        return Inventory(source, cluster_id, broker_id, _parse_replicas(entries))
+        if (disk_id := document.get("disk_id")) is not None:
+            check_disk_id(disk_id)
+        return Inventory(source, cluster_id, broker_id, _parse_replicas(entries), disk_id)
     except ValueError as error:
         raise ValueError(f"{source}: {error}") from None
 

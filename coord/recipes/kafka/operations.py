@@ -141,8 +141,8 @@ class TopicOperations(ABC):
         self, partition: TopicPartition, broker: int | None = None, *, leader_epoch: int | None = None
     ) -> PartitionState:
         """Make an out-of-sync replica the leader of an offline partition, and return the new state. **The
-        writes that this replica lacks are lost.** `broker` defaults to the first registered replica, or to
-        the one with the oldest disk if any has been replaced.
+        writes that this replica lacks are lost.** `broker` defaults to the first registered replica with
+        the oldest disk. A replica that a move is adding counts as a new disk.
 
         With `leader_epoch`, `broker` leads in that epoch, even if the partition has a leader or has lost its
         state. The broker need not be registered, and becomes a replica if it is none. Use this after a
@@ -161,8 +161,8 @@ class TopicOperations(ABC):
                 raise ValueError("an election with a leader epoch also needs the broker that is to lead")
         if await self._kafka_is_controller():
             raise ValueError(
-                "Kafka's brokers accept a leader only from their own controller: use "
-                "kafka-leader-election.sh --election-type unclean"
+                "Kafka's brokers accept a leader only from their own controller: request an unclean election "
+                "with kafka-leader-election.sh"
             )
         election = unclean_election.UncleanElection(which, broker, leader_epoch)
         return await unclean_election.elect(self.zk, self.chroot, election)

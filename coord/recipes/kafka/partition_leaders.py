@@ -225,8 +225,16 @@ class LeaderElector:
             interim = self._without_restarted(key, replicas, old, stored.mzxid, emptied)
             if interim is not old:
                 return Decision(key, old, interim, emptied), False
-        preferred = self._rebalance or key in self.preferred
-        new = decide_state(replicas, old, self.cluster, self._term.epoch, preferred=preferred)
+        topic = self._cache.topics[key.topic]
+        new = decide_state(
+            replicas,
+            old,
+            self.cluster,
+            self._term.epoch,
+            preferred=self._rebalance or key in self.preferred,
+            adding=topic.record.adding.get(key.partition, ()),
+            record_mzxid=topic.mzxid,
+        )
         return None if new is None or new is old else Decision(key, old, new), True
 
     def _without_restarted(

@@ -218,9 +218,16 @@ def first_eligible(
     return next((broker for broker in replicas if broker in live), None)
 
 
-def oldest_disk_first(replicas: Replicas, replacements: Mapping[int, int]) -> Replicas:
-    """Return the replicas in the order for an unclean election."""
-    return tuple(sorted(replicas, key=lambda broker: replacements.get(broker, 0)))
+def oldest_disk_first(
+    replicas: Replicas, replacements: Mapping[int, int], adding: Replicas, record_mzxid: int
+) -> Replicas:
+    """Return the replicas in the order for an unclean election. Those that a move is `adding` may be empty,
+    so their disks count as replaced at the last write of the topic's record."""
+
+    def empty_at(broker: int) -> int:
+        return max(replacements.get(broker, 0), record_mzxid if broker in adding else 0)
+
+    return tuple(sorted(replicas, key=empty_at))
 
 
 def first_state(replicas: Replicas, live: Collection[int], controller_epoch: int) -> PartitionState | None:
@@ -336,11 +343,14 @@ def decide_state(
     controller_epoch: int,
     *,
     preferred: bool = True,
+    adding: Replicas = (),
+    record_mzxid: int = 0,
 ) -> PartitionState | None:
     """The state that a partition should have; None for a new one without a live replica.
 
     In this order: a failed leader is replaced, replicas that have caught up are in sync again, the preferred
     leader leads again if it can (and `preferred` is true), and leaving brokers give up their leadership.
+    `adding` and `record_mzxid` are for `oldest_disk_first`.
     """
     live, leaving = cluster.live, cluster.leaving
     staying = cluster.staying
@@ -349,8 +359,9 @@ def decide_state(
             replicas, live, controller_epoch
         )
     any_may_lead = cluster.unclean or cluster.assume_in_sync
-    needs_unclean_election = any_may_lead and not any(broker in live for broker in state.isr)
-    candidates = oldest_disk_first(replicas, cluster.replacements) if needs_unclean_election else replicas
+    candidates = replicas
+    if any_may_lead and not any(broker in live for broker in state.isr):
+        candidates = oldest_disk_first(replicas, cluster.replacements, adding, record_mzxid)
     new = after_failure(candidates, state, live, controller_epoch, unclean=any_may_lead)
     if caught_up := [broker for broker in replicas if broker in cluster.caught_up and broker in staying]:
         new = after_return(replicas, new, caught_up, controller_epoch)

@@ -41,6 +41,7 @@ NO_LEADER: Final = -1
 
 PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 INT_MAX: Final = 2**31 - 1
+DISK_ID_CHARACTERS_MAX: Final = 1000
 
 _ENCODER: Final = json.JSONEncoder(separators=(",", ":"))
 
@@ -367,6 +368,16 @@ def decode_cluster_id(data: bytes) -> str:
         if "version" not in record or not isinstance(cluster_id := record["id"], str) or not cluster_id:
             raise ValueError("expected a version, and an ID that is a string")
         return cluster_id
+
+
+def check_disk_id(disk_id: object) -> None:
+    """Outer spaces are refused, because a stray newline from a file would look like another disk."""
+    is_text = isinstance(disk_id, str) and disk_id == disk_id.strip()
+    if not is_text or not 0 < len(str(disk_id)) <= DISK_ID_CHARACTERS_MAX:
+        raise ValueError(
+            f"expected a disk ID of 1 to {DISK_ID_CHARACTERS_MAX} characters without outer spaces, got "
+            f"{disk_id!r:.100}: pass a string such as str(uuid.uuid4()), and store it with the broker's data"
+        )
 
 
 def encode_disk(disk_id: str) -> bytes:

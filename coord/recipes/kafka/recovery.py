@@ -69,7 +69,7 @@ async def recover(
             metadata = await attempt.read(registrations.epochs, inventories)
             plan = await _compute(partial(plan_recovery, metadata, inventories, brokers, lost), size)
             if execute:
-                await attempt.write(plan, version, limit)
+                await attempt.write(plan, inventories, version, limit)
             return plan
 
 
@@ -162,7 +162,13 @@ class _Attempt:
                 self._metadata.damaged[topics[path]] = f"{self._chroot}{path} cannot be read"
         return found
 
-    async def write(self, plan: RecoveryPlan, registrations_version: int, limit: batches.BatchLimit) -> None:
+    async def write(
+        self,
+        plan: RecoveryPlan,
+        inventories: Sequence[Inventory],
+        registrations_version: int,
+        limit: batches.BatchLimit,
+    ) -> None:
         writes = []
         for topic, record in plan.topics.items():
             if record != self._metadata.topics.get(topic):
@@ -182,15 +188,31 @@ class _Attempt:
             with limit.attempt(len(batch)):
                 await self._commit(batch, registrations_version)
             start += len(batch)
-        await self._forget_disks(registrations_version)
+        await self._reset_disks(inventories, registrations_version)
         await write_cluster_id(self._zk, self._chroot, plan.cluster_id, replace=False)
 
-    async def _forget_disks(self, registrations_version: int) -> None:
-        """A restored ID may be older than the disk whose inventory has just made its broker a leader."""
-        for broker in await list_disks(self._zk, self._chroot):
+    async def _reset_disks(self, inventories: Sequence[Inventory], registrations_version: int) -> None:
+        """Leave only the IDs that the inventories name, as first IDs. A restored ID may be older than the
+        disk whose inventory has just made its broker a leader, and overwriting it would be a replacement."""
+        named = {
+            inventory.broker_id: records.encode_disk(inventory.disk_id)
+            for inventory in inventories
+            if inventory.disk_id is not None
+        }
+        if named:
+            await self._zk.ensure_path(self._chroot + records.DISKS)
+        recorded = await list_disks(self._zk, self._chroot)
+        for broker in sorted({*recorded, *named}):
+            path = self._chroot + records.disk_path(broker)
+            (node,) = await read_znodes(self._zk, [path])
+            if isinstance(node, Node) and node.stat.version == 0 and node.data == named.get(broker):
+                continue
             async with self._zk.transaction() as transaction:
                 transaction.check(self._chroot + records.BROKERS, registrations_version)
-                transaction.delete(self._chroot + records.disk_path(broker))
+                if broker in recorded:
+                    transaction.delete(path)
+                if broker in named:
+                    transaction.create(path, named[broker])
 
     def _state_writes(self, plan: RecoveryPlan) -> Iterator[_Write]:
         existing = set(self._versions)

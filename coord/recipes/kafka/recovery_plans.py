@@ -5,7 +5,6 @@ docs/design/metadata_recovery.md has the rules.
 
 from __future__ import annotations
 
-import shlex
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -14,7 +13,7 @@ from itertools import chain
 from coord.recipes.errors import WrongCluster
 from coord.recipes.kafka.inventories import NO_EPOCH, Inventory, InventoryReplica
 from coord.recipes.kafka.records import PartitionState, Replicas, TopicPartition, TopicRecord
-from coord.recipes.kafka.reports import name_brokers
+from coord.recipes.kafka.reports import name_brokers, topics_command
 
 _Logs = dict[int, InventoryReplica]
 """The logs of one partition, by broker."""
@@ -99,25 +98,18 @@ def _cluster_id_remedy(chroot: str, inventories: Sequence[Inventory]) -> str:
     cluster_id = inventories[0].cluster_id
     if any(inventory.cluster_id != cluster_id for inventory in inventories):
         return "the inventories belong to different clusters, so replace the files of the other cluster"
-    operands = ["--", cluster_id] if cluster_id.startswith("-") else [cluster_id]
-    command = topics_command(chroot, "cluster-id", "--force", *operands)
+    command = topics_command(chroot, "cluster-id", "--force", operand=cluster_id)
     return (
         "check the files, the servers and the chroot. If they are right, the server has the wrong ID: run "
         f"`{command}`, and repeat the recovery"
     )
 
 
-def topics_command(chroot: str, subcommand: str, *arguments: str) -> str:
-    """The `coord topics` command line that a message recommends, quoted for a POSIX shell."""
-    options = ["--chroot", chroot] if chroot else []
-    return shlex.join(["coord", "topics", subcommand, *options, *arguments])
-
-
 def _check_brokers(
     metadata: Metadata, inventories: Sequence[Inventory], brokers: set[int], lost: set[int]
 ) -> None:
     sources: dict[int, str] = {}
-    for source, _, broker, _ in inventories:
+    for source, _, broker, _, _ in inventories:
         if broker in sources:
             raise ValueError(f"expected one inventory of broker {broker}, got {sources[broker]} and {source}")
         if broker in lost:

@@ -5,10 +5,12 @@ The command line, the console and the controller's metrics share these definitio
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
+from coord import Stat
 from coord.internal.formatting import local_time
 from coord.recipes.kafka.partition_rules import (
     is_reassigning,
@@ -116,10 +118,11 @@ def _obstacle(origin: Replicas, target: Replicas, state: PartitionState | None, 
     return f"{name_brokers(behind)} to catch up" if behind else "the controller to end the move"
 
 
-def explain_lost_disk(key: TopicPartition, isr: Replicas, replaced: Mapping[int, int]) -> str:
+def explain_lost_disk(chroot: str, key: TopicPartition, isr: Replicas, replaced: Mapping[int, int]) -> str:
     """Say why a partition without a registered in-sync replica is offline, and what to do. `replaced` has
     the Unix time in milliseconds at which each registered replica last got another disk, if it ever has."""
-    remedy = f"elect the most complete replica with `coord topics elect {key} --broker ID`"
+    preview = topics_command(chroot, "elect", operand=str(key))
+    remedy = f"elect the most complete replica (`{preview}` lists the candidates)"
     if isr:
         reason = "no in-sync replica is registered"
         remedy = f"start {name_brokers(isr)}, or {remedy}"
@@ -127,6 +130,26 @@ def explain_lost_disk(key: TopicPartition, isr: Replicas, replaced: Mapping[int,
         reason = "the disk of its last in-sync replica has been replaced"
     dates = [f"; broker {broker} got another disk at {local_time(ms)}" for broker, ms in replaced.items()]
     return f"it is offline because {reason}: {remedy}{''.join(dates)}"
+
+
+def explain_disk(replacement: Stat | None, *, is_being_added: bool) -> str:
+    """Say why a replica may lack data. `replacement` is the `Stat` of a replaced disk's record."""
+    if replacement is None:
+        text = "no replacement of its disk is recorded"
+    else:
+        text = f"its disk was last replaced at {local_time(replacement.mtime)}"
+    return f"{text}, and a move is still adding this replica" if is_being_added else text
+
+
+def topics_command(chroot: str, subcommand: str, *options: str, operand: str | None = None) -> str:
+    """The `coord topics` command line that a message recommends, quoted for a POSIX shell."""
+    words = ["coord", "topics", subcommand]
+    if chroot:
+        words += ["--chroot", chroot]
+    words += options
+    if operand is not None:
+        words += ["--", operand] if operand.startswith("-") else [operand]
+    return shlex.join(words)
 
 
 def name_brokers(brokers: Iterable[int]) -> str:

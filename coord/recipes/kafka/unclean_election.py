@@ -113,7 +113,9 @@ async def elect(zk: Client, chroot: str, election: UncleanElection) -> Partition
             state = None if stored is None else views.decode_or_none(decode_state, *which, stored.data)
             if not (retry.maybe_applied and sent is not None and _follows_from(state, sent)):
                 replicas = record.replicas.get(which.partition, ())
-                candidates = oldest_disk_first(replicas, await read_replacements(zk, chroot, replicas))
+                adding = record.adding.get(which.partition, ())
+                replacements = await read_replacements(zk, chroot, replicas)
+                candidates = oldest_disk_first(replicas, replacements, adding, topic.stat.mzxid)
                 leader, leader_epoch = election.decide(candidates, state, registrations.epochs)
                 controller_epoch = 0 if epoch is None else decode_epoch(epoch.data)
                 sent = PartitionState(leader, leader_epoch, controller_epoch, (leader,))

@@ -13,6 +13,7 @@ import pytest
 
 from coord import ACL, Id, Perms, blocking
 from coord.cli.command_line import cli
+from tests.integration.cli.test_topics_recover import printed_command
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 
@@ -28,10 +29,12 @@ class Cluster:
         )
         self.brokers = {}
 
-    def start(self, *ids):
+    def start(self, *ids, disk_id=None):
         for broker in ids:
             self.brokers[broker] = ExitStack()
-            self.brokers[broker].enter_context(self.registry.register(blocking.BrokerInfo(broker)))
+            self.brokers[broker].enter_context(
+                self.registry.register(blocking.BrokerInfo(broker), disk_id=disk_id)
+            )
 
     def stop(self, *ids):
         for broker in ids:
@@ -234,7 +237,7 @@ def test_a_plan_changes_the_replication_factor(cluster):
 
 
 @pytest.mark.slow
-def test_an_interrupted_plan_says_what_continues(cluster, command, tmp_path):
+def test_an_interrupted_plan_says_what_continues(cluster, command, ok, tmp_path):
     cluster.create("orders", "1,1,1")
     words = f"topics plan --drain 1 --execute --batch-size 2 --chroot {cluster.chroot}".split()
     log = tmp_path / "stderr"
@@ -246,6 +249,7 @@ def test_an_interrupted_plan_says_what_continues(cluster, command, tmp_path):
         finally:
             process.kill()
     assert "submitted 2 of 3 moves. The pending moves continue." in log.read_text()
+    assert ok(printed_command(log.read_text())).count("cancelled the move") == 2
 
 
 @pytest.mark.sampled
@@ -296,11 +300,47 @@ def test_an_unclean_election_needs_force(cluster):
     assert cluster.run("elect orders-0 --broker 77").err.endswith("replicas [2], got 77\n")
     warned = cluster.run("elect orders-0")
     assert (warned.code, warned.out.split()[-1]) == (1, "offline")
-    assert "loses every write that the new leader lacks" in warned.err
+    assert "loses every write that broker 2 lacks" in warned.err
     assert cluster.run("elect orders-0 --broker 2 --leader-epoch 9").code == 1
     assert cluster.topics.describe().offline == [("orders", 0)]
     assert cluster.lines("elect orders-0 --force") == ["broker 2 leads orders-0 in epoch 2"]
     assert cluster.json("elect orders-0 --broker 2 --leader-epoch 9 --force")[0]["leader_epoch"] == 9
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("topic", ["orders", "-orders"])
+def test_the_printed_command_previews_the_election_of_one_partition(cluster, run, topic):
+    cluster.stop(1, 2)
+    cluster.start(1, 2, disk_id="first")
+    cluster.topics.create(topic, {0: [1, 2], 1: [1, 2]})
+    cluster.topics.wait_for_leaders(topic, timeout=WAIT_SECONDS)
+    cluster.stop(1)
+    wait_until(lambda: cluster.run("describe").out.count("isr 2 ") == 2)
+    cluster.stop(2)
+    cluster.start(1, disk_id="second")
+    cluster.topics.reassign({blocking.TopicPartition(topic, 0): [3, 1]})
+    cluster.until_shown("replicas 3,1,2")
+    problem, _ = (line for line in cluster.lines("describe", 1) if "it is offline because" in line)
+    preview = run(printed_command(problem))
+    assert f"{topic}-0  replicas" in preview.out
+    assert f"{topic}-1" not in preview.out
+    first, second, choice, _ = preview.err.splitlines()
+    assert "broker 1 is a candidate: its disk was last replaced at 2" in first
+    assert (
+        "broker 3 is a candidate: no replacement of its disk is recorded, and a move is still adding"
+        in second
+    )
+    assert "broker 1 would lead" in choice
+    elected = run(printed_command(problem).replace("elect", "elect --force"))
+    assert elected.out.startswith(f"broker 1 leads {topic}-0")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("topic", ["orders", "-orders"])
+def test_the_printed_command_deletes_the_topic(cluster, ok, topic):
+    cluster.topics.create(topic, {0: [1]})
+    ok(printed_command(cluster.run(f"wait --deletion={topic}").err))
+    assert cluster.lines(f"wait --deletion={topic} --timeout {WAIT_SECONDS}") == []
 
 
 @pytest.mark.slow

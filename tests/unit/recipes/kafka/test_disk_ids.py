@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import re
 from contextlib import AsyncExitStack
 
 import pytest
@@ -10,8 +10,9 @@ import trio
 
 import coord
 from coord import ACL, Client, Id, NoAuth, Perms
-from coord.recipes.errors import BadRecord
-from coord.recipes.kafka.records import NO_LEADER, encode_state, state_path
+from coord.recipes.errors import BadRecord, BrokerIdTaken
+from coord.recipes.kafka.partition_rules import begin_reassignment
+from coord.recipes.kafka.records import NO_LEADER, encode_state, encode_topic, state_path, topic_path
 from coord.wire.records import Op
 from recipes import BrokerRegistry, PartitionState, TopicPartition, Topics
 from tests.support.proxy import open_proxy
@@ -25,6 +26,7 @@ from tests.unit.recipes.kafka.kafka_cluster import (
     until_view,
     written,
 )
+from tests.unit.recipes.kafka.test_metadata_recovery import inventory, log
 
 
 async def come_and_go(zk: Client, broker_id: int, *disk_ids: str | None) -> None:
@@ -198,6 +200,58 @@ async def test_an_unclean_election_prefers_a_kept_disk(zk: Client, others, leade
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("by_operator", [False, True])
+@pytest.mark.parametrize(
+    ("before", "after", "registered", "leader"),
+    [
+        ((), (), (1, 3), 1),
+        (("second",), (), (1, 3), 1),
+        ((), ("second",), (1, 3), 3),
+        ((), (), (3,), 3),
+    ],
+)
+async def test_a_replica_that_is_being_added_has_a_new_disk(
+    zk: Client, by_operator: bool, before, after, registered, leader: int
+) -> None:
+    """Broker 1 gets new disks `before` and `after` the move has added broker 3."""
+    topics = await store_partition(zk, NO_LEADER, (2,), replicas=(1, 2))
+    await come_and_go(zk, 1, *before)
+    moving = begin_reassignment((await topics.view()).topics["orders"], 0, (3, 1))
+    await zk.set(topic_path("orders"), encode_topic(moving))
+    await come_and_go(zk, 1, *after)
+    async with AsyncExitStack() as stack:
+        for broker_id in registered:
+            await stack.enter_async_context(broker(zk, broker_id))
+        if by_operator:
+            await topics.elect_unclean(ORDERS)
+        else:
+            await stack.enter_async_context(controlled(zk, unclean=True))
+        view = await until_view(topics, lambda view: view.states[ORDERS].leader != NO_LEADER)
+        assert view.states[ORDERS].leader == leader
+
+
+@pytest.mark.slow
+async def test_a_broker_warns_of_each_replacement_and_of_nothing_else(zk: Client, caplog) -> None:
+    await come_and_go(zk, 3, "first", "first", None, "second", "second", "first")
+    async with broker(zk, 3, disk_id="first"):
+        with pytest.raises(BrokerIdTaken):
+            await come_and_go(zk, 3, "refused")
+    assert re.findall(r"broker 3 has registered with another disk \('(.+?)'\)", caplog.text) == [
+        "second",
+        "first",
+    ]
+
+
+@pytest.mark.slow
+async def test_a_lost_reply_does_not_hide_the_warning(hosts: str, zk: Client, caplog) -> None:
+    await come_and_go(zk, 3, "first")
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as far:
+        proxy.swallow_reply(Op.MULTI)
+        await come_and_go(far, 3, "second")
+    assert caplog.text.count("has registered with another disk") == 1
+
+
+@pytest.mark.slow
 async def test_a_write_that_has_missed_the_replacement_fails(hosts: str, zk: Client) -> None:
     topics = await store_partition(zk, 3, (3,))
     async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as far:
@@ -216,19 +270,51 @@ async def test_a_write_that_has_missed_the_replacement_fails(hosts: str, zk: Cli
     assert (await topics.state(ORDERS)).isr == ()
 
 
-async def test_a_recovery_resets_the_ids(zk: Client) -> None:
-    topics = await store_partition(zk, 3, (3,), replicas=(3,))
-    topic_id = (await topics.view()).topics["orders"].topic_id
-    log = {"topic": "orders", "topic_id": topic_id, "partition": 0}
-    log |= {"leader_epoch": 9, "last_entry_epoch": 9, "length": 1}
-    cluster_id = await BrokerRegistry(zk).cluster_id()
-    inventory = {"version": 1, "cluster_id": cluster_id, "broker_id": 3, "replicas": [log]}
-    files = {"3.json": json.dumps(inventory).encode()}
-    await topics.recover(files, brokers=[3])
+async def recover(zk: Client, *, execute: bool = True, **fields) -> None:
+    """Recover `ORDERS` from the inventory of broker 3, which has these `fields`."""
+    topics = Topics(zk)
+    logs = [log(topic_id=(await topics.view()).topics["orders"].topic_id)]
+    file = inventory(3, logs, cluster_id=await BrokerRegistry(zk).cluster_id(), **fields)
+    await topics.recover({"3.json": file}, brokers=[3], execute=execute)
+
+
+@pytest.mark.parametrize("fields", [{}, {"disk_id": None}])
+async def test_a_recovery_forgets_a_disk_that_no_inventory_names(zk: Client, fields) -> None:
+    await store_partition(zk, 3, (3,), replicas=(3,))
+    await recover(zk, execute=False, **fields)
     assert await zk.children("/brokers/disks") == ["3"]
-    await topics.recover(files, brokers=[3], execute=True)
+    await recover(zk, **fields)
     async with broker(zk, 3, disk_id="newer than the backup"):
         assert await settle(zk) == (3, (3,))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("restored", [(), ("named",), ("older",), ("older", "named")])
+@pytest.mark.parametrize(("disk_id", "state"), [("named", (3, (3,))), ("empty", (NO_LEADER, ()))])
+async def test_a_recovery_records_the_disk_of_an_inventory(zk: Client, restored, disk_id, state) -> None:
+    await store_partition(zk, 3, (3,), replicas=(3,))
+    await recover(zk)  # the next recovery keeps this state, so every disk record is newer
+    await zk.delete("/brokers/disks")
+    await come_and_go(zk, 3, *restored)
+    await recover(zk, disk_id="named")
+    record = await zk.get("/brokers/disks/3")
+    await recover(zk, disk_id="named")
+    assert await zk.get("/brokers/disks/3") == record
+    async with broker(zk, 3, disk_id=disk_id):
+        assert await settle(zk) == state
+
+
+async def test_a_recovery_replaces_an_unreadable_record(zk: Client) -> None:
+    await store_partition(zk, 3, (3,), replicas=(3,))
+    await zk.set_acl("/brokers/disks/3", [ACL(Perms.ADMIN, Id("world", "anyone"))])
+    await recover(zk, disk_id="named")
+    assert await written(zk, "/brokers/disks/3") == {"version": 1, "disk_id": "named"}
+
+
+async def test_a_recovery_refuses_an_id_that_no_broker_can_have(zk: Client) -> None:
+    await store_partition(zk, 3, (3,), replicas=(3,))
+    with pytest.raises(ValueError, match=r"3\.json: expected a disk ID"):
+        await recover(zk, disk_id="first\n")
 
 
 @pytest.mark.parametrize("disk_id", ["", "id\n", b"id", 7, "x" * 1001])

@@ -23,7 +23,7 @@ import functools
 import sys
 from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NoReturn, TypeVar
 from weakref import ref
 
 from coord import Client, Events
@@ -301,6 +301,11 @@ class AsyncioSide(Side):
 
         return method
 
+    def mark_unentered(self, proxy: Proxy) -> None:
+        if isinstance(proxy, AsyncioClientMixin):
+            client_class: type = type(proxy)
+            proxy.__class__ = _unentered_class(client_class)
+
     def block_members(self, *, is_async: bool) -> dict[str, Any]:
         if is_async:
             return {"__aenter__": _aenter, "__aexit__": _aexit, **WITH_HINT}
@@ -381,6 +386,22 @@ class AsyncioClientMixin(Proxy):
         self._refresh_binding()
         if not self._entered:
             raise RuntimeError("the client is not connected yet: use `async with connect(…) as zk:`")
+
+
+@functools.cache
+def _unentered_class(client_class: Any) -> Any:
+    """Return the class of a client until it is entered, which explains ``await connect(…)``. The client's own
+    class must not have `__await__`, because frameworks await every result that looks awaitable."""
+
+    def reject_await(_: Proxy) -> NoReturn:
+        raise TypeError("connect() cannot be awaited: use `async with connect(…) as zk:`")
+
+    def enter(self: Proxy) -> Any:
+        self.__class__ = client_class
+        return _aenter(self)
+
+    members = {"__slots__": (), "__await__": reject_await, "__aenter__": enter}
+    return type(client_class.__name__, (client_class,), {**members, "__module__": client_class.__module__})
 
 
 class _AsyncioCallback(AwaitedCallback):

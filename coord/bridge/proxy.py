@@ -60,7 +60,7 @@ from coord.internal.proxy_markers import (
     internal_members_of,
     is_thread_safe,
 )
-from coord.internal.usage_hints import invalid_watch_error
+from coord.internal.usage_hints import NoBlockHint, invalid_watch_error
 from coord.recipes.base.acquire import AcquireContext
 from coord.recipes.base.fence import FencedTransaction
 
@@ -119,6 +119,9 @@ class Side(ABC):
     def wrap_sync_method(self, name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         """Return the proxy method for a synchronous method. It may have its own signature and docstring."""
         return _wrap_sync_method(name, original)
+
+    def mark_unentered(self, proxy: Proxy) -> None:  # noqa: B027  only asyncio needs it
+        """Prepare the result of a function such as `connect`, which the program still has to enter."""
 
     @abstractmethod
     def block_members(self, *, is_async: bool) -> dict[str, Callable[..., Any]]:
@@ -422,7 +425,7 @@ class ProxyFactory:
                 "__slots__",
             }
             members = {name: member for name, member in members.items() if name not in overridden}
-        return type(original.__name__.lstrip("_"), (*bases, self._root), members)
+        return type(original.__name__.lstrip("_"), (*bases, self._root, *_hint_bases(original)), members)
 
     def _add_member(self, members: dict[str, Any], name: str, member: Any) -> None:
         if isinstance(member, property):
@@ -471,10 +474,8 @@ class ProxyFactory:
                 return
             proxies = [arg for arg in (*args, *kwargs.values()) if isinstance(arg, Proxy)]
             if not proxies:
-                name, side = type(self).__name__, factory.side.name
-                raise TypeError(
-                    f"{name} requires a client from {side}; with a trio client, use `recipes.{name}`"
-                )
+                factory._construct_without_client(self, original, args, kwargs)
+                return
             proxies[0]._refresh_binding()
             if proxies[0]._binding and all(arg._binding and arg._factory is factory for arg in proxies):
                 arguments = read_iterables(init, args, kwargs, except_for=Proxy)
@@ -489,6 +490,19 @@ class ProxyFactory:
             )
 
         return self._with_signature("__init__", init, construct)
+
+    def _construct_without_client(
+        self, proxy: Proxy, original: type, args: Sequence[Any], kwargs: dict[str, Any]
+    ) -> None:
+        """Construct a recipe that has no proxy among its arguments. Only an empty composite one is valid."""
+        if not getattr(original, "_is_composite", False):
+            name = type(proxy).__name__
+            raise TypeError(
+                f"{name} requires a client from {self.side.name}; with a trio client, use `recipes.{name}`"
+            )
+        placement = Placement()
+        real_args = [self.unwrap(placement.portal(), arg) for arg in args]  # this rejects trio's objects
+        make_rebindable(proxy, functools.partial(original, *real_args, **kwargs), frozenset((placement,)))
 
     def _builder(
         self, original: type, args: Sequence[Any], kwargs: dict[str, Any], placements: frozenset[Placement]
@@ -518,6 +532,7 @@ class ProxyFactory:
             make = functools.partial(original, *real_args, **real_kwargs)
             proxy = self.wrap(portal, portal.call_sync(make))
             proxy._entered = False
+            self.side.mark_unentered(proxy)
             return proxy
 
         function = self._with_signature(original.__name__, original, function)
@@ -554,6 +569,12 @@ def _public_members(original: type) -> Iterator[tuple[str, Any]]:
             if is_public and name not in skipped:
                 yield name, member
             skipped.add(name)  # a member of a subclass overrides those of its bases
+
+
+def _hint_bases(original: type) -> tuple[type, ...]:
+    """Return a base class with the hints of `original`, if it has any. They are not members of the proxy."""
+    hints = {name: hint for name, hint in vars(original).items() if isinstance(hint, NoBlockHint)}
+    return (type("Hints", (), {"__slots__": (), **hints}),) if hints else ()
 
 
 def _property_getter(name: str, original: property) -> Callable[[Proxy], Any]:
@@ -699,6 +720,12 @@ def _reject_await(self: Any) -> NoReturn:
     raise TypeError(f"{self!r} cannot be awaited: use it as a context manager")
 
 
+def _note_misuse(self: Any) -> None:
+    """Record that an error has reported the wrong kind of `with` statement, so that no warning follows."""
+    if isinstance(self._real, AcquireContext):
+        self._real._misuse_reported = True
+
+
 def _warn_if_dropped(self: Any) -> None:
     """Warn about a block that was never entered, at the user's line rather than later in the trio thread."""
     if self._is_initialized and isinstance(self._real, AcquireContext):
@@ -709,4 +736,5 @@ MISUSE_CHECKS: Final = {
     "__bool__": _check_truth_test,
     "__await__": _reject_await,
     "__del__": _warn_if_dropped,
+    "_note_misuse": _note_misuse,
 }

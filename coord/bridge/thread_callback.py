@@ -244,6 +244,10 @@ class ThreadCallback(AwaitedCallback):
         if in_own_thread and seen is Seen.STOPPING:
             self._portal.post(self._thread_gate.close)  # a loss has left the gate open
 
+    def mark_as_stop(self, error: Exception) -> Exception:
+        """Return `error`. If the function ends with it, the function counts as cancelled, not as failed."""
+        return self._thread_gate.mark(error)
+
     def record_cancellation(self, call_name: str) -> None:
         """Record that a cancelled call has notified the function."""
         self._period.note_cancellation()

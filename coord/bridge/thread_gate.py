@@ -61,9 +61,10 @@ class ThreadGate(WorkGate):
     def _applies_to(self, owner: Task | Caller) -> bool:
         return self._is_function_itself(owner) and not self._period.may_take
 
-    def _is_early_timeout(self, error: Exception) -> bool:
-        is_from_fail_after = isinstance(error.__cause__, Cancelled)
-        return (is_from_fail_after and self._has_expired_deadline) or super()._is_early_timeout(error)
+    def _reports_request(self, error: BaseException) -> bool:
+        is_timeout = isinstance(error, trio.TooSlowError | trio.WouldBlock)
+        is_from_fail_after = is_timeout and isinstance(error.__cause__, Cancelled)
+        return (is_from_fail_after and self._has_expired_deadline) or super()._reports_request(error)
 
     def _refuse(self, owner: Task | Caller, path: str) -> bool:
         now = trio.current_time()

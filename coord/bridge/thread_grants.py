@@ -37,7 +37,7 @@ from coord.bridge.calls import TooSlowError
 from coord.bridge.garbage_collection import collector
 from coord.bridge.portal import Portal, monotonic_seconds
 from coord.bridge.proxy import Proxy
-from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_innermost_block
+from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_block, exit_innermost_block
 from coord.errors import ClientClosed
 from coord.internal.proxy_markers import has_threading_style, is_grant_method
 from coord.internal.thread_context import with_thread_context
@@ -130,7 +130,9 @@ def _from_threading_style(args: Any, kwargs: dict[str, Any]) -> tuple[Any, dict[
 class ReleasableRecipe(Proxy):
     """A recipe whose grants a thread can hold without a block."""
 
-    __slots__ = ("_held", "_reference")
+    __slots__ = ("_held", "_is_empty", "_reference")
+    _is_empty: bool
+    """Whether an acquisition has yielded no grants, as that of an empty `MultiLock` does."""
     _held: dict[Block[Any], ReleasableGrant]
     """The grants that have been acquired and not yet released, oldest first."""
     _reference: ref[ReleasableRecipe]
@@ -146,6 +148,8 @@ class ReleasableRecipe(Proxy):
         abandoned = self._abandoned(held, key_of(sys._getframe(1))) if collector.is_running else []
         if own := abandoned or [grant for grant in held if grant._acquired_by_caller]:
             own[0].release()
+            return
+        if self._is_empty:
             return
         message = f"cannot release {self!r}: this thread does not hold it"
         if held:
@@ -165,6 +169,7 @@ class ReleasableRecipe(Proxy):
     def _set_real(self, portal: Portal, real: Any) -> None:
         super()._set_real(portal, real)
         self._held = {}
+        self._is_empty = False
         # Python 3.15 clears a reference without a callback only after the finalizers have run. The callback
         # is a C function, because the collector would drop a Ctrl-C that is raised in a Python function.
         self._reference = ref(self, id)
@@ -180,6 +185,10 @@ class ReleasableRecipe(Proxy):
         try:
             granted = self._factory.wrap(self._portal, enter_block(block, self._portal, self))
             grants = ReleasableGrants(granted if isinstance(granted, tuple) else [granted])
+            if not grants:
+                exit_block(block, self._portal, None)
+                self._is_empty = True
+                return _NoGrants()
             grant = self._held[block] = grants[0]
             grants._set_unbound(True)
             grant._attach_block(block, frame)
@@ -313,6 +322,23 @@ class ReleasableGrants(tuple[ReleasableGrant, ...]):
         """An *unbound* grant may be released by another thread, so waiting for it is not a deadlock."""
         for grant in self:
             grant._real.unbound = unbound
+
+
+class _NoGrants(tuple[()]):
+    """The result of acquiring an empty `MultiLock`. It is truthy, because the acquisition has succeeded."""
+
+    __slots__ = ()
+
+    def release(self) -> None:
+        """Do nothing, because nothing is held."""
+
+    def __bool__(self) -> bool:
+        return True
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None: ...
 
 
 async def _exit_when_lost(grant: Any, block: Block[Any]) -> None:

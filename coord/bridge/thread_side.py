@@ -521,7 +521,10 @@ class StoppableGrant(Proxy):
         stopped = self._record_notification(self._stop_requested, seen)
         self._factory.call_in_trio(self._portal, self._real.ensure)  # first, for the more precise error
         if stopped and not even_if_ending:
-            raise self._factory.call_in_trio(self._portal, self._real.loss, "the function was asked to stop")
+            error = self._factory.call_in_trio(
+                self._portal, self._real.loss, "the function was asked to stop"
+            )
+            raise self._callback.mark_as_stop(error)
 
     def renew(self) -> None:
         """Restart the grant's `hold_at_most` from now. Call this whenever the work has made progress.

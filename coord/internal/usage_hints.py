@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 ASYNC_WITH_ADVICE: Final = "requires `async with`; in threads, use `coord.blocking`"
 
@@ -14,7 +14,7 @@ _FIRST_METHOD: Final = "exit" if sys.version_info >= (3, 14) else "enter"
 
 
 class WrongWithStatement(TypeError, AttributeError):
-    """``with`` was used in place of ``async with``, or the reverse."""
+    """``with`` was used in place of ``async with`` or the reverse, or on an object that supports neither."""
 
 
 class _MissingMethod:
@@ -25,7 +25,29 @@ class _MissingMethod:
         self._advice = advice
 
     def __get__(self, manager: object, owner: type) -> NoReturn:
+        if manager is not None and (note_misuse := getattr(owner, "_note_misuse", None)):
+            note_misuse(manager)
         raise WrongWithStatement(f"{owner.__name__} {self._advice}")
+
+
+class NoBlockHint:
+    """Like `_MissingMethod`, but it does not hide the real method of a user's mixin."""
+
+    def __init__(self, name: str, advice: str) -> None:
+        self._name = name
+        self._advice = advice
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        for base in owner.__mro__:
+            method = vars(base).get(self._name)
+            if method is not None and not isinstance(method, NoBlockHint):
+                return method.__get__(instance, owner)
+        raise WrongWithStatement(f"{owner.__name__} is not a context manager: {self._advice}")
+
+
+def no_block_hints(advice: str) -> dict[str, NoBlockHint]:
+    """Return class attributes that reject both ``with`` and ``async with``. `advice` names the remedy."""
+    return {name: NoBlockHint(name, advice) for name in (f"__{_FIRST_METHOD}__", f"__a{_FIRST_METHOD}__")}
 
 
 WITH_HINT: Final = {f"__{_FIRST_METHOD}__": _MissingMethod(ASYNC_WITH_ADVICE)}

@@ -25,6 +25,7 @@ from contextlib import suppress
 from coord import ACL, Client, NoAuth, NodeExists, NoNode, NotReadOnly
 from coord.client.observer import expecting
 from coord.internal.retry import Retry, idempotent
+from coord.recipes.base.acquire import check_client
 from coord.recipes.base.attempts import allows_attempts
 from coord.recipes.base.names import checked_path
 from coord.recipes.base.timeouts import LongWait
@@ -47,6 +48,7 @@ class Barrier:
 
     async def close(self) -> None:
         """Close the barrier: from now on, `wait` waits until it is opened. Missing parents are created."""
+        check_client(self._zk, "Barrier.close()")
         while True:
             with Retry():
                 try:
@@ -72,6 +74,7 @@ class Barrier:
                     first_seen = stat
                 # A different czxid means that it was opened, perhaps by our attempt whose reply was lost.
                 if stat.czxid == first_seen.czxid:
+                    check_client(self._zk, "Barrier.open()")  # only this step needs a trio client
                     with suppress(NoNode), expecting(self._zk, NoNode):
                         await self._zk.delete(self.path)
                 return
@@ -84,6 +87,7 @@ class Barrier:
     @allows_attempts()
     async def wait(self) -> bool:
         """Return True when the barrier is open, or was opened since this call."""
+        check_client(self._zk, "Barrier.wait()")
         first_seen = None
         long_wait = LongWait(f"the barrier {self.path} to be opened")
         while True:

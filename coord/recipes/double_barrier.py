@@ -42,7 +42,7 @@ from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanag
 from dataclasses import dataclass, replace
 from functools import partial
 from operator import index
-from typing import Final, NamedTuple, SupportsIndex
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, SupportsIndex
 from uuid import uuid4
 
 import trio
@@ -216,6 +216,14 @@ class DoubleBarrier(SharedContextManager[Grant]):
 
     def __repr__(self) -> str:
         return f"<DoubleBarrier {self.path} count={self.count}>"
+
+    if not TYPE_CHECKING:  # type checkers report the mistake statically
+
+        def __getattr__(self, name: str) -> NoReturn:
+            message = f"{type(self).__name__!r} object has no attribute {name!r}"
+            if name == "leave":  # kazoo's method
+                message += ": a member leaves when its block ends; a thread can also call release()"
+            raise AttributeError(message)
 
     @returns_grant
     @acquire_method

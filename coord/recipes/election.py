@@ -44,6 +44,7 @@ from coord import ACL, Client, CoordError, Loss, SessionExpired, States, Watch
 from coord.internal.callbacks import AsyncFunction
 from coord.internal.proxy_markers import async_callbacks, returns_grant, thread_safe_constructor
 from coord.internal.retry import is_transient
+from coord.internal.usage_hints import no_block_hints
 from coord.internal.values import Duration, seconds_of
 from coord.recipes.base.attempts import allows_attempts, end_attempt
 from coord.recipes.base.contender_names import KAZOO, ContenderName, Layout
@@ -100,6 +101,8 @@ class Election:
     the candidates' znodes, and `path` if it does not exist yet, but not the ancestors of `path`.
     """
 
+    vars().update(no_block_hints("enter `election.lead()` instead, or call `election.run(fn)`"))
+
     def __init__(
         self,
         zk: Client,
@@ -142,9 +145,11 @@ class Election:
         `hold_at_most` protects against a leader that hangs while its session stays alive: after that many
         seconds without `Grant.renew`, the term is lost, and the next candidate is soon elected.
         """
-        return self._candidacy.acquire(
+        block = self._candidacy.acquire(
             wait=wait, timeout=timeout, data=data, on_loss=on_loss, hold_at_most=hold_at_most
         )
+        block._name = "Election.lead"  # for messages
+        return block
 
     @allows_attempts()
     @async_callbacks("fn")

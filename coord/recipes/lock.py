@@ -27,7 +27,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from math import inf
 from typing import Final, Literal
@@ -130,7 +130,11 @@ class QueuedRecipe(Acquirable[Grant]):
         with request:
             while request.grant is None:
                 async with enforce_in_queue(limit, zk, self.path, self._held_by):
-                    describe = partial(self._describe_wait, trio.current_effective_deadline())
+                    try:
+                        deadline = trio.current_effective_deadline()
+                    except RecursionError:  # trio recurses over the cancel scopes, and each held lock has one
+                        deadline = inf
+                    describe = partial(self._describe_wait, deadline)
                     first, *others = await take(LongWait(describe, expected=self._expects_long_waits))
                 hold_deadline = trio.current_time() + hold_at_most
                 other_paths = [other.path for other in others]
@@ -159,8 +163,9 @@ class QueuedRecipe(Acquirable[Grant]):
         return await describe_holders(self._zk, await self._holders(), with_znode=with_znode)
 
     async def _describe_wait(self, deadline: float) -> str:
-        if deadline == trio.current_effective_deadline() < math.inf and not is_grant_deadline(deadline):
-            return ""  # the caller has set a timeout, so log nothing
+        with suppress(RecursionError):  # as in `_hold`
+            if deadline == trio.current_effective_deadline() < math.inf and not is_grant_deadline(deadline):
+                return ""  # the caller has set a timeout, so log nothing
         return f"{self.path}, {await self._held_by(with_znode=True) or 'which has no holder'}"
 
 
@@ -290,12 +295,16 @@ class MultiLock(Acquirable[tuple[Grant, ...]]):
             ...  # cancelled when any of the locks can no longer be guaranteed
     """
 
+    _is_composite = True  # it has no client of its own
+
     def __init__(self, *locks: Lock) -> None:
         """Raises ValueError if two locks have the same path in one ensemble, because they would deadlock."""
         super().__init__()
         for lock in locks:
             if not isinstance(lock, Lock):
-                raise TypeError(f"each argument of MultiLock must be a lock, got {lock!r}")
+                raise TypeError(
+                    f"each argument of MultiLock must be a lock, got {lock!r}: write MultiLock(*locks)"
+                )
         paths = [qualified_path(lock._zk, lock.path) for lock in locks]
         if duplicates := [path for path, count in Counter(paths).items() if count > 1]:
             raise ValueError(

@@ -35,6 +35,7 @@ import trio
 from coord import ACL, Client, Loss, NoAuth, NodeExists, NoNode, SessionExpired
 from coord.internal.proxy_markers import returns_grant, thread_safe_constructor
 from coord.internal.retry import Retry
+from coord.internal.usage_hints import no_block_hints
 from coord.internal.values import Duration
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.contender_names import KAZOO, Kind, Layout, downgraded_name, nested_reader_name
@@ -116,6 +117,8 @@ class ReadWriteLock:
     A nested grant that passes a writer has the outer grant's token. Writers are excluded until the last of
     the blocks has ended.
     """
+
+    vars().update(no_block_hints("enter `lock.read` or `lock.write` instead"))
 
     def __init__(
         self,

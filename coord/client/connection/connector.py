@@ -516,6 +516,7 @@ class Connector:
             with trio.fail_after(self._connect_timeout) as timeout:
                 self._addresses.begin_attempt(address, timeout)
                 transport = transport_of(await self._open_stream(address))
+                self._outage.has_reached_server = True
                 await self._handshake(transport, address)
             self._end_after_exit(address.host)
             self._addresses.succeeded(core.lease.timeout)

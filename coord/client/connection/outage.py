@@ -31,6 +31,7 @@ ROUNDS_BEHIND_MIN: Final = 3
 """For how many consecutive rounds each address must be behind before the data counts as lost."""
 LOGGED_FAILURES_MAX: Final = 100
 """How many single attempts are logged in one outage."""
+START_ADVICE: Final = 'to start a server, run `coord serve` (it uses port 2181), or connect to "local:"'
 
 
 class Outage:
@@ -38,6 +39,8 @@ class Outage:
 
     def __init__(self) -> None:
         self._disconnected_at = -inf
+        self.has_reached_server = False
+        """Whether any server has ever accepted a connection of this client."""
         self.reset()
 
     def reset(self) -> None:
@@ -93,7 +96,8 @@ class Outage:
             return ""
         self._next_warning_at = now + self._warning_interval.take()
         after = f" after {now - self._began_at:.0f} s" if now > self._began_at else ""
-        return f"{_format_reasons(reasons)}; still trying{after}"
+        advice = f"; {START_ADVICE}" if not self.has_reached_server and _lacks_local_server(reasons) else ""
+        return f"{_format_reasons(reasons)}; still trying{after}{advice}"
 
     def is_data_lost(self, now: float, seconds: float) -> bool:
         """Whether all hosts have been behind for at least `seconds` and `ROUNDS_BEHIND_MIN` rounds."""
@@ -111,6 +115,15 @@ class Outage:
             is_v6 = ":" in address.ip
             by_family[is_v6] = by_family.get(is_v6, True) and address in self._rounds_behind
         return bool(families) and all(any(by_family.values()) for by_family in families.values())
+
+
+def _lacks_local_server(reasons: dict[Address, str]) -> bool:
+    """Whether all addresses are TCP ports of this machine on which nothing listens. IPv6 may be disabled, so
+    its reasons count only if there is no IPv4 address."""
+    if not all(address.host.port > 0 and address.ip.startswith(("127.", "::1")) for address in reasons):
+        return False
+    ipv4_reasons = [why for address, why in reasons.items() if ":" not in address.ip]
+    return all("refused" in why for why in ipv4_reasons or reasons.values())
 
 
 def _format_reasons(reasons: dict[Address, str]) -> str:

@@ -115,7 +115,7 @@ class AcquireContext(_RejectsWith, AbstractAsyncContextManager[T_co], Generic[T_
         if not (self._used or self._misuse_reported):
             self._misuse_reported = True
             message = f"{self._name}() was never entered, so nothing was held"
-            warnings.warn(message, ResourceWarning, stacklevel, self)
+            warnings.warn(message, RuntimeWarning, stacklevel, self)
 
 
 def check_client(zk: object, what: str) -> None:

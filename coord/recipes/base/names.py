@@ -24,14 +24,28 @@ def key_text(key: object) -> str:
 
 
 def checked_path(path: str) -> str:
-    if not is_valid(path):
+    try:
+        is_accepted = is_valid(path)
+    except TypeError:
+        raise _path_type_error(path) from None
+    if not is_accepted:
         raise invalid_name("znode name or path", path, validation_error(path))
     return key_text(path)
 
 
 def stripped_path(path: str) -> str:
     """Like `checked_path`, but accept and remove trailing slashes. The root becomes ""."""
-    return checked_path(path.rstrip("/") or path[:1]).rstrip("/")
+    try:
+        stripped = path.rstrip("/")
+    except AttributeError:
+        raise _path_type_error(path) from None
+    return checked_path(stripped or path[:1]).rstrip("/")
+
+
+def _path_type_error(path: object) -> TypeError:
+    return TypeError(
+        f"the path must be a string, got {type(path).__name__}: pass the client first, and then the path"
+    )
 
 
 def checked_name(name: str, what: str, where: str = "") -> str:

@@ -106,7 +106,7 @@ class WorkGate(ABC):
         self._refusals = Counter[tuple[object, str]]()
         """The number of early timeouts, by thread or task and by queue."""
         self._mark = object()
-        """Identifies the early timeouts of this gate. The bridge copies it along with such an error."""
+        """Identifies the errors that report the request. The bridge copies it along with such an error."""
 
     @abstractmethod
     def _applies_to(self, owner: Task | Caller) -> bool:
@@ -125,14 +125,16 @@ class WorkGate(ABC):
         for wait in self._waits:
             wait.cancel(reason="the function was asked to stop")
 
-    def has_caused(self, error: BaseException) -> bool:
-        """Whether `error` is an early timeout that the function has not caught."""
-        return all(
-            isinstance(leaf, trio.TooSlowError | trio.WouldBlock) and self._is_early_timeout(leaf)
-            for leaf in leaf_exceptions(error)
-        )
+    def mark(self, error: Exception) -> Exception:
+        """Record that `error` only reports the request to stop, and return it."""
+        vars(error)["_gate_mark"] = self._mark
+        return error
 
-    def _is_early_timeout(self, error: Exception) -> bool:
+    def has_caused(self, error: BaseException) -> bool:
+        """Whether `error`, which the function has not caught, only reports the request to stop."""
+        return all(self._reports_request(leaf) for leaf in leaf_exceptions(error))
+
+    def _reports_request(self, error: BaseException) -> bool:
         return getattr(error, "_gate_mark", None) is self._mark
 
     async def admit(self, claim: Callable[[], Awaitable[T]], limit: WaitLimit, path: str) -> T:
@@ -155,9 +157,7 @@ class WorkGate(ABC):
                 await self._end_idle_call(owner, path, is_bounded=True)
         await trio.lowlevel.checkpoint()
         kind = trio.TooSlowError if limit.wait else limit.busy_error
-        error = kind(f"no item was taken from {path}, because the function was asked to stop")
-        vars(error)["_gate_mark"] = self._mark
-        raise error
+        raise self.mark(kind(f"no item was taken from {path}, because the function was asked to stop"))
 
     @contextmanager
     def hold_item(self) -> Iterator[None]:

@@ -134,7 +134,7 @@ async def test_a_client_warns_that_no_server_can_be_reached_and_why(
         )
         first = caplog.records[0].getMessage()
         assert first.startswith("no connection to 127.0.0.")
-        assert first.endswith(": connection refused; still trying")
+        assert ": connection refused; still trying; to start a server, run `coord serve`" in first
         assert "127.0.0.1:2181" in first
         assert "127.0.0.2:2181" in first
 
@@ -153,6 +153,23 @@ async def test_a_client_that_was_connected_warns_only_of_a_longer_outage(
             server.refusing = False
             await zk.sync("/")
             assert caplog.text.count("still trying") == warnings
+            assert "coord serve" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("reasons", "has_advice"),
+    [
+        ({"127.0.0.1": "connection refused", "::1": "cannot assign requested address"}, True),
+        ({"::1": "connection refused"}, True),
+        ({"127.0.0.1": "the server aborted the TLS handshake", "::1": "connection refused"}, False),
+        ({"127.0.0.1": "connection refused", "192.0.2.1": "connection refused"}, False),
+    ],
+)
+def test_only_a_missing_local_server_gets_advice(reasons: dict[str, str], has_advice: bool) -> None:
+    outage = Outage()
+    for ip, why in reasons.items():
+        outage.record_failure(ONE._replace(ip=ip), why)
+    assert ("coord serve" in outage.end_round(0)) == has_advice
 
 
 async def test_an_unreachable_server_is_logged_once_per_reason(
@@ -168,7 +185,7 @@ async def test_an_unreachable_server_is_logged_once_per_reason(
             await coord.connect("nobody").__aenter__()
     one, two, both, name, summary = (record.getMessage() for record in caplog.records)
     assert {one, two} == {f"no connection to 127.0.0.{host}:2181: connection refused" for host in (1, 2)}
-    assert both.endswith("connection refused; still trying")
+    assert "connection refused; still trying" in both
     assert name.startswith("host not resolved: nobody")
     assert summary.startswith("no connection to nobody:2181")
 

@@ -38,6 +38,9 @@ LAG_SECONDS: Final = 4.0
 IDLE_SECONDS: Final = 1.0
 """The pause before an empty request in an idle partition. Only a reply lets a follower join the ISR."""
 
+BATCH_MESSAGES: Final = 100
+"""The limit of a request. Without one, writes would wait while a returning follower copies its backlog."""
+
 
 @dataclass
 class Log:
@@ -144,6 +147,7 @@ class Leader:
         self._grant = grant
         self._tracker = tracker
         self._log = log
+        self._initial_length = len(log.messages)
         self._length = AsyncValue(len(log.messages))
 
     async def append(self, message: str) -> int:
@@ -187,7 +191,12 @@ class Leader:
             await self._length.wait_value(lambda length: length > start)
 
     async def _send_messages(self, follower: Broker, start: int) -> Json:
-        """Send the messages from the offset `start` until the follower accepts them, and return its reply."""
+        """Send a batch from the offset `start` until the follower accepts it, and return its reply.
+
+        The first batch replaces the follower's log, so it also has the leader's whole initial log. Otherwise,
+        an in-sync follower could be elected while it lacks acknowledged messages.
+        """
+        end = max(start, self._initial_length) + BATCH_MESSAGES
         while True:
             request = {
                 "type": "copy",
@@ -195,7 +204,7 @@ class Leader:
                 "partition": self._grant.partition,
                 "leader_epoch": self._grant.leader_epoch,
                 "start": start,
-                "messages": self._log.messages[start:],
+                "messages": self._log.messages[start:end],
                 "last_entry_epoch": self._log.last_entry_epoch,
             }
             try:

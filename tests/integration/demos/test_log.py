@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -9,8 +10,8 @@ import trio
 
 import coord
 from coord.testing import embedded_server
-from demos._cluster_client import RequestFailed
-from demos._log import LogBroker
+from demos._cluster_client import RequestFailed, log_name
+from demos._log import BATCH_MESSAGES, Log, LogBroker
 from demos._producer import Acknowledgement, check_log
 from demos._runner import CheckFailed
 from demos._transport import answer, send
@@ -59,6 +60,41 @@ async def test_a_follower_joins_an_idle_partition_although_its_first_report_is_i
             async with registry.register(BrokerInfo(2, [("PLAINTEXT", "broker", 2)])) as follower:
                 await until(partial(has_isr, 1, 2))
             nursery.cancel_scope.cancel()
+
+
+@pytest.mark.slow
+async def test_a_follower_gets_the_whole_initial_log_and_then_limited_batches():
+    initial = 3 * BATCH_MESSAGES
+    sizes = []
+    logs = {}
+    partition = TopicPartition("orders", 0)
+
+    async def reply_as_follower(endpoint, request):
+        sizes.append(len(request["messages"]))
+        length = request["start"] + sizes[-1]
+        return {"length": length, "broker_epoch": follower.epoch, "leader_epoch": request["leader_epoch"]}
+
+    async def append():
+        with suppress(RequestFailed):  # the broker may not lead yet
+            return await broker.handle({"type": "append", "log": name, "message": "new"})
+
+    async with embedded_server() as server, coord.connect(server.connect_string) as zk:
+        registry = BrokerRegistry(zk)
+        topics = Topics(zk)
+        await topics.create("orders", {0: [1, 2]})
+        record, _ = (await topics.records())["orders"]
+        name = log_name(record.topic_id, partition)
+        logs[name] = Log(record.topic_id, partition, messages=["old"] * initial)
+        async with registry.register(BrokerInfo(1)) as leader, trio.open_nursery() as nursery:
+            broker = LogBroker(zk, leader, reply_as_follower, logs)
+            nursery.start_soon(registry.run_controller, 1, Controller(zk).run)
+            nursery.start_soon(broker.run)
+            for _ in range(2 * BATCH_MESSAGES + 1):
+                await until(append)
+            async with registry.register(BrokerInfo(2, [("PLAINTEXT", "broker", 2)])) as follower:
+                await until(lambda: sum(sizes) >= len(logs[name].messages))
+            nursery.cancel_scope.cancel()
+    assert sizes[:3] == [initial + BATCH_MESSAGES, BATCH_MESSAGES, 1]
 
 
 @pytest.mark.trio(run=trio.run)

@@ -19,10 +19,12 @@ from importlib import import_module
 from typing import Final
 
 from . import __path__ as package_paths
+from ._ending import ends_quietly
 
 DEFAULT: Final = "broker_cluster"
 
 
+@ends_quietly
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one demo; returns its exit status, which is 0 if all of its claims held."""
     arguments = list(sys.argv[1:] if argv is None else argv)

@@ -15,11 +15,13 @@ import sys
 from collections.abc import Awaitable, Callable, Sequence
 from importlib.util import find_spec
 
-import trio
-
 from coord.testing import server_in_thread
 
+from ._ending import ends_quietly
+from ._runner import run_interruptibly
 
+
+@ends_quietly
 def run_demo(
     name: str,
     text: str | None,
@@ -31,7 +33,7 @@ def run_demo(
     options = _parser(name, text or "").parse_args(argv)
     versions: dict[str, Callable[[str], None]] = {
         "kazoo": with_kazoo,
-        "coord": lambda hosts: trio.run(with_coord, hosts),
+        "coord": lambda hosts: run_interruptibly(lambda: with_coord(hosts)),
     }
     chosen = [options.version] if options.version else list(versions)
     if "kazoo" in chosen and find_spec("kazoo") is None:

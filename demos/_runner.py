@@ -38,23 +38,26 @@ import sys
 import tempfile
 import textwrap
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, Final, NamedTuple
+from typing import IO, Final, NamedTuple, TypeVar
 
 import trio
 from trio_util import AsyncValue
 
 from coord.internal.child_python import child_environment, module_command
 
+from ._ending import INTERRUPTED, ends_quietly
+
 ACTOR: Final = "actor"
 """The first argument of a process that is an actor."""
 COLUMNS: Final = 80
 SECONDS_MAX: Final = 120.0
 """The time limit for a whole demo, on a busy machine. On an idle one it takes about 6 seconds."""
-INTERRUPTED: Final = 130
 BOLD, RED, GREEN = 1, 31, 32
 """ANSI style codes."""
+
+T = TypeVar("T")
 
 
 class CheckFailed(Exception):
@@ -164,6 +167,7 @@ def _styled(style: int, text: str) -> str:
 # -- the programs ------------------------------------------------------------------------------------
 
 
+@ends_quietly
 def run_demo(
     demo: str,
     doc: str,
@@ -183,7 +187,7 @@ def run_demo(
     title, text, *_ = doc.split("\n\n")
     argparse.ArgumentParser(prog=f"coord demo {demo}", description=title, epilog=text).parse_args(arguments)
     print(title, flush=True)
-    return trio.run(_run_scenario, demo, scenario)
+    return run_interruptibly(lambda: _run_scenario(demo, scenario))
 
 
 async def _run_scenario(demo: str, scenario: Callable[[Runner], Awaitable[None]]) -> int:
@@ -191,7 +195,7 @@ async def _run_scenario(demo: str, scenario: Callable[[Runner], Awaitable[None]]
     try:
         with tempfile.TemporaryDirectory(prefix="coord-") as directory:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(cancel_on_signal, nursery.cancel_scope)
+                await nursery.start(cancel_on_signal, nursery.cancel_scope)
                 runner = Runner(demo, nursery, Path(directory))
                 try:
                     with redirect_warnings(runner.add_line), trio.fail_after(SECONDS_MAX):
@@ -254,7 +258,11 @@ class _WarningHandler(logging.Handler):
         self._trio = trio.lowlevel.current_trio_token()
 
     def emit(self, record: logging.LogRecord) -> None:
-        self._trio.run_sync_soon(self._add_line, record.getMessage())
+        self._trio.run_sync_soon(self._show, record.getMessage())
+
+    def _show(self, text: str) -> None:
+        with suppress(BrokenPipeError):  # it would crash trio here; the demo ends at its next line
+            self._add_line(text)
 
 
 @contextmanager
@@ -268,8 +276,28 @@ def redirect_warnings(add_line: Callable[[str], object]) -> Iterator[None]:
         logging.getLogger().removeHandler(handler)
 
 
-async def cancel_on_signal(scope: trio.CancelScope) -> None:
+def run_interruptibly(work: Callable[[], Awaitable[T]]) -> T:
+    """Run `work` in trio. Ctrl-C cancels it, and raises `KeyboardInterrupt` only after it has ended.
+
+    Ctrl-C therefore cannot interrupt the code that closes a client or restores the terminal.
+    """
+
+    async def run() -> T:
+        token = trio.lowlevel.current_trio_token()
+        with trio.CancelScope() as scope:
+            previous = signal.signal(signal.SIGINT, lambda *_: token.run_sync_soon(scope.cancel))
+            try:
+                return await work()
+            finally:
+                signal.signal(signal.SIGINT, previous)
+        raise KeyboardInterrupt
+
+    return trio.run(run)
+
+
+async def cancel_on_signal(scope: trio.CancelScope, task_status: trio.TaskStatus[None]) -> None:
     """Cancel `scope` on Ctrl-C or SIGTERM."""
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        task_status.started()
         async for _ in signals:
             scope.cancel()

@@ -37,11 +37,12 @@ import coord
 from coord.testing import local_ensemble
 
 from ._broker import BrokerProcess
+from ._ending import INTERRUPTED, ends_quietly
 from ._kafka import KafkaCluster, fetch_kafka
 from ._maven import JarsMissing
 from ._monitor import ClusterMonitor
 from ._processes import BrokerProcesses, DemoCluster
-from ._runner import INTERRUPTED, cancel_on_signal, redirect_warnings
+from ._runner import cancel_on_signal, redirect_warnings, run_interruptibly
 from ._scenario import KafkaScenario, Scenario
 from ._view import INTRODUCTION, WITH_KAFKA, can_show_live, make_view
 
@@ -92,7 +93,7 @@ async def run(options: Options) -> int:
         )
         status = INTERRUPTED
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(cancel_on_signal, nursery.cancel_scope)
+            await nursery.start(cancel_on_signal, nursery.cancel_scope)
             nursery.start_soon(monitor.follow)
             nursery.start_soon(view.run)
             with redirect_warnings(monitor.note):
@@ -109,6 +110,7 @@ async def run(options: Options) -> int:
         return status
 
 
+@ends_quietly
 def main(argv: Sequence[str] | None = None) -> int:
     """Run `coord demo`; returns the exit status, which is 0 if every check has passed."""
     arguments = list(sys.argv[1:] if argv is None else argv)
@@ -132,7 +134,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     )
     options = parser.parse_args(arguments)
     try:
-        return trio.run(run, Options(**vars(options)))
+        return run_interruptibly(lambda: run(Options(**vars(options))))
+    except BrokenPipeError:
+        raise
     except (OSError, JarsMissing) as error:  # for example, the port is in use
         print(f"coord demo: {error}", file=sys.stderr)
         return 1

@@ -5,7 +5,9 @@ session ends, kazoo's watches continue in the next one. But its entry is gone, a
 the worker keeps running, but the others cannot see it. coord recreates the entry in each session.
 
 Both versions use the same paths, so their workers see each other.
-`tests/integration/demos/test_kazoo_config.py` shows all of this.
+
+This demo runs one worker without a failure, so both versions print the same settings. The session ends only
+in `tests/integration/demos/test_kazoo_config.py`.
 
 Synopsis::
 
@@ -17,8 +19,8 @@ from __future__ import annotations
 import json
 import logging
 import sys
-import threading
 from collections.abc import Callable, Sequence
+from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -104,19 +106,18 @@ async def follow_with_coord(zk: coord.Client, name: str, on_change: OnChange) ->
 def run_with_kazoo(hosts: str) -> None:
     from kazoo.client import KazooClient
 
-    received = threading.Event()
+    received = SimpleQueue[str]()
 
     def on_change(settings: dict[str, Any], workers: list[str]) -> None:
         if settings and workers:
-            report(f"{settings}, workers: {', '.join(workers)}")
-            received.set()
+            received.put(f"{settings}, workers: {', '.join(workers)}")
 
     client = KazooClient(hosts, timeout=10)
     client.start()
     try:
         follow_with_kazoo(client, "host1", on_change)
         client.create(CONFIG, json.dumps({"batch": 50}).encode(), makepath=True)
-        received.wait(10)
+        report(received.get(timeout=10))  # kazoo's thread would only log an error of the output
     finally:
         client.stop()
         client.close()

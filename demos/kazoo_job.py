@@ -5,7 +5,8 @@ marks it. So the next host continues where the last one stopped. What if the ses
 being charged? Then the lock is gone, and another host has it. kazoo's job does not notice: it continues, and
 the customer pays twice. coord's job is cancelled at once.
 
-`tests/integration/demos/test_kazoo_job.py` shows both.
+This demo runs one host without a failure, so both versions charge each customer once. The session ends only
+in `tests/integration/demos/test_kazoo_job.py`.
 
 Synopsis::
 

@@ -5,7 +5,8 @@ down when their session is lost. But kazoo learns of that only from a server. So
 from all servers keeps working after another one is elected. coord knows how long its session is guaranteed
 to last, and steps down before another instance can be elected.
 
-`tests/integration/demos/test_kazoo_service.py` shows both.
+This demo runs one instance without a failure, so both versions work for three rounds. An instance is cut off
+only in `tests/integration/demos/test_kazoo_service.py`.
 
 Synopsis::
 

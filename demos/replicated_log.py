@@ -46,6 +46,7 @@ REQUEST_SECONDS: Final = 15.0
 HEARTBEAT_SECONDS: Final = 1.0
 RETRY_SECONDS: Final = 0.2
 BATCH_RECORDS: Final = 100
+"""The limit of an update. Without one, writes would wait while a returning follower copies its backlog."""
 MESSAGE_CHARACTERS_MAX: Final = 10_000
 LINE_BYTES_MAX: Final = 16 * 2**20
 """A full batch of the longest messages fits into a line of this size."""
@@ -607,6 +608,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 0
     try:
         asyncio.run(run_command(options))
+    except BrokenPipeError:  # the reader of the output, such as `head`, has ended
+        return 1
     except (RequestFailed, aio.CoordError, ValueError, OSError) as error:
         print(f"{parser.prog}: {error}", file=sys.stderr)
         return 1

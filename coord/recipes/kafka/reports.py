@@ -135,7 +135,7 @@ def explain_lost_disk(chroot: str, key: TopicPartition, isr: Replicas, replaced:
 def explain_disk(replacement: Stat | None, *, is_being_added: bool) -> str:
     """Say why a replica may lack data. `replacement` is the `Stat` of a replaced disk's record."""
     if replacement is None:
-        text = "no replacement of its disk is recorded"
+        text = "no replacement of its disk is known"
     else:
         text = f"its disk was last replaced at {local_time(replacement.mtime)}"
     return f"{text}, and a move is still adding this replica" if is_being_added else text

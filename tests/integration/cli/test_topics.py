@@ -327,8 +327,7 @@ def test_the_printed_command_previews_the_election_of_one_partition(cluster, run
     first, second, choice, _ = preview.err.splitlines()
     assert "broker 1 is a candidate: its disk was last replaced at 2" in first
     assert (
-        "broker 3 is a candidate: no replacement of its disk is recorded, and a move is still adding"
-        in second
+        "broker 3 is a candidate: no replacement of its disk is known, and a move is still adding" in second
     )
     assert "broker 1 would lead" in choice
     elected = run(printed_command(problem).replace("elect", "elect --force"))

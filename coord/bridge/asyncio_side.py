@@ -23,7 +23,7 @@ import functools
 import sys
 from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, Generic, TypeVar
 from weakref import ref
 
 from coord import Client, Events
@@ -390,18 +390,20 @@ class AsyncioClientMixin(Proxy):
 
 @functools.cache
 def _unentered_class(client_class: Any) -> Any:
-    """Return the class of a client until it is entered, which explains ``await connect(…)``. The client's own
-    class must not have `__await__`, because frameworks await every result that looks awaitable."""
-
-    def reject_await(_: Proxy) -> NoReturn:
-        raise TypeError("connect() cannot be awaited: use `async with connect(…) as zk:`")
+    """Return the class of a client until it is entered. Python's error for ``await connect(…)`` quotes its
+    name. An `__await__` method cannot give that advice, because frameworks await whatever has one."""
 
     def enter(self: Proxy) -> Any:
         self.__class__ = client_class
-        return _aenter(self)
+        return client_class.__aenter__(self)
 
-    members = {"__slots__": (), "__await__": reject_await, "__aenter__": enter}
-    return type(client_class.__name__, (client_class,), {**members, "__module__": client_class.__module__})
+    members = {
+        "__slots__": (),
+        "__module__": client_class.__module__,
+        "__qualname__": client_class.__qualname__,
+        "__aenter__": enter,
+    }
+    return type(f"{client_class.__name__} (use `async with connect(…) as zk:`)", (client_class,), members)
 
 
 class _AsyncioCallback(AwaitedCallback):

@@ -97,6 +97,8 @@ class Side(ABC):
     """The name of the module that users import."""
     context_manager_type: str
     """The name of this side's context manager type, for signatures."""
+    dropped_block_warning: ClassVar[type[Warning]] = RuntimeWarning
+    """The category of the warning about a block that was never entered."""
     renamed: ClassVar[dict[str, str]] = {}
     """Maps a member's name to its name on this side. An empty name omits the member."""
     reworded: ClassVar[Mapping[str, str]] = {}
@@ -729,7 +731,7 @@ def _note_misuse(self: Any) -> None:
 def _warn_if_dropped(self: Any) -> None:
     """Warn about a block that was never entered, at the user's line rather than later in the trio thread."""
     if self._is_initialized and isinstance(self._real, AcquireContext):
-        self._real.warn_if_dropped(3)  # the stack level
+        self._real.warn_if_dropped(self._factory.side.dropped_block_warning, 3)  # the stack level
 
 
 MISUSE_CHECKS: Final = {

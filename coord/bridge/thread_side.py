@@ -357,6 +357,7 @@ def wrap_context_manager(portal: Portal, open_manager: Callable[[], ContextManag
 class ThreadSide(Side):
     name = "coord.blocking"
     context_manager_type = "AbstractContextManager"
+    dropped_block_warning = ResourceWarning  # Ctrl-C can drop the block of a correct program
     renamed: ClassVar[dict[str, str]] = {"aclose": "close"}
     reworded = FOR_THREADS
 

@@ -42,7 +42,7 @@ from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanag
 from dataclasses import dataclass, replace
 from functools import partial
 from operator import index
-from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, SupportsIndex
+from typing import TYPE_CHECKING, Final, NamedTuple, SupportsIndex
 from uuid import uuid4
 
 import trio
@@ -219,11 +219,15 @@ class DoubleBarrier(SharedContextManager[Grant]):
 
     if not TYPE_CHECKING:  # type checkers report the mistake statically
 
-        def __getattr__(self, name: str) -> NoReturn:
-            message = f"{type(self).__name__!r} object has no attribute {name!r}"
-            if name == "leave":  # kazoo's method
-                message += ": a member leaves when its block ends; a thread can also call release()"
-            raise AttributeError(message)
+        def __getattr__(self, name: str) -> object:
+            look_up = getattr(super(), "__getattr__", self.__getattribute__)  # a mixin may have the name
+            try:
+                return look_up(name)
+            except AttributeError as error:
+                if name != "leave":  # kazoo's method
+                    raise
+                advice = "a member leaves when its block ends; a thread can also call release()"
+                raise AttributeError(f"{error}: {advice}") from None
 
     @returns_grant
     @acquire_method

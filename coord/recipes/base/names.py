@@ -44,7 +44,7 @@ def stripped_path(path: str) -> str:
 
 def _path_type_error(path: object) -> TypeError:
     return TypeError(
-        f"the path must be a string, got {type(path).__name__}: pass the client first, and then the path"
+        f"the path must be a string, got {type(path).__name__}: pass the client, and then a path such as '/a'"
     )
 
 

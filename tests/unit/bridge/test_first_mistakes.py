@@ -61,10 +61,26 @@ def test_leaving_a_double_barrier_as_in_kazoo(api: Any) -> None:
         barrier.leave()
 
 
+def test_the_hint_of_a_double_barrier_hides_nothing_of_a_subclass() -> None:
+    class Defaults:
+        def __getattr__(self, name: str) -> str:
+            return name
+
+    class WithMixin(recipes.DoubleBarrier, Defaults):
+        pass
+
+    class WithTypo(recipes.DoubleBarrier):
+        size = property(lambda self: self.cuont)
+
+    assert WithMixin(unused_client(recipes), "/a", 1).leave == "leave"
+    with pytest.raises(AttributeError, match="cuont"):
+        _ = WithTypo(unused_client(recipes), "/a", 1).size
+
+
 @in_all_flavors
 @pytest.mark.parametrize("name", ["Lock", "Barrier"])
 def test_the_path_before_the_client(api: Any, name: str) -> None:
-    with pytest.raises(TypeError, match="pass the client first, and then the path"):
+    with pytest.raises(TypeError, match="pass the client, and then a path"):
         getattr(api, name)("/a", unused_client(api))
 
 
@@ -80,11 +96,24 @@ def test_a_barrier_for_trio_with_an_asyncio_client(world: World) -> None:
     asyncio.run(main())
 
 
+def test_a_patched_client_is_not_entered(monkeypatch: pytest.MonkeyPatch, world: World) -> None:
+    async def enter(_: object) -> str:
+        return "fake"
+
+    monkeypatch.setattr(aio.Client, "__aenter__", enter)
+
+    async def main() -> None:
+        assert await aio.connect(world.hosts).__aenter__() == "fake"
+
+    asyncio.run(main())
+
+
 def test_awaiting_connect(world: World) -> None:
     async def main() -> None:
         client: Any = aio.connect(world.hosts)
         with pytest.raises(TypeError, match="async with connect"):
             await client
+        assert not inspect.isawaitable(client)
         async with client as zk:
             assert type(zk) is aio.Client
             assert not inspect.isawaitable(zk)

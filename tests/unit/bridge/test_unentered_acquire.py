@@ -60,7 +60,7 @@ def test_blocks_in_threads_that_are_not_grants(world: World) -> None:
     with blocking.connect(world.hosts) as zk:
         with pytest.raises(TypeError, match=r"Queue\.take\(\) holds nothing until it is entered: use `with"):
             bool(blocking.Queue(zk, "/a").take())
-        with pytest.warns(RuntimeWarning, match="never entered"):
+        with pytest.warns(ResourceWarning, match="never entered"):
             blocking.Queue(zk, "/a").take()
 
 

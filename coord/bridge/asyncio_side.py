@@ -350,7 +350,9 @@ def _exit(
 
 def _register_block(self: Proxy, block: AsyncioBlock[Any], value: Any, frame: FrameKey) -> Any:
     self._blocks.append(OpenBlock(ref(_current_task()), block, frame))
-    self._entered = True
+    if not self._entered:
+        self._entered = True
+        self.__class__ = getattr(self, "_entered_class", type(self))  # see `_unentered_class`
     return self if value is self._real else self._factory.wrap(self._portal, value)
 
 
@@ -392,16 +394,12 @@ class AsyncioClientMixin(Proxy):
 def _unentered_class(client_class: Any) -> Any:
     """Return the class of a client until it is entered. Python's error for ``await connect(…)`` quotes its
     name. An `__await__` method cannot give that advice, because frameworks await whatever has one."""
-
-    def enter(self: Proxy) -> Any:
-        self.__class__ = client_class
-        return client_class.__aenter__(self)
-
     members = {
         "__slots__": (),
         "__module__": client_class.__module__,
         "__qualname__": client_class.__qualname__,
-        "__aenter__": enter,
+        "__doc__": client_class.__doc__,
+        "_entered_class": client_class,
     }
     return type(f"{client_class.__name__} (use `async with connect(…) as zk:`)", (client_class,), members)
 

@@ -9,6 +9,7 @@ import sys
 import warnings
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -97,13 +98,12 @@ def test_a_barrier_for_trio_with_an_asyncio_client(world: World) -> None:
 
 
 def test_a_patched_client_is_not_entered(monkeypatch: pytest.MonkeyPatch, world: World) -> None:
-    async def enter(_: object) -> str:
-        return "fake"
-
+    enter = AsyncMock(return_value="fake")
     monkeypatch.setattr(aio.Client, "__aenter__", enter)
 
     async def main() -> None:
         assert await aio.connect(world.hosts).__aenter__() == "fake"
+        enter.assert_awaited_once_with()
 
     asyncio.run(main())
 

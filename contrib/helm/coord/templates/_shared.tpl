@@ -119,3 +119,10 @@ storageClassName: {{ quote . }}
 resources:
   requests: { storage: {{ .size }} }
 {{- end }}
+
+{{/* The annotations with which neither Helm nor Argo CD deletes an object that the chart no longer has. */}}
+{{- define "coord.keep" -}}
+helm.sh/resource-policy: keep
+argocd.argoproj.io/sync-options: Prune=false
+argocd.argoproj.io/compare-options: IgnoreExtraneous
+{{- end }}

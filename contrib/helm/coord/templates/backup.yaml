@@ -6,7 +6,7 @@ metadata:
   name: {{ $name }}-backups
   labels: {{- include "coord.labels" . | nindent 4 }}
   annotations:
-    helm.sh/resource-policy: keep
+    {{- include "coord.keep" . | nindent 4 }}
 spec: {{- include "coord.claim" .Values.backup.storage | nindent 2 }}
 ---
 apiVersion: batch/v1
@@ -18,7 +18,8 @@ spec:
   schedule: {{ quote .Values.backup.schedule }}
   concurrencyPolicy: Forbid
   {{- if .Values.maintenance }}
-  suspend: true
+  # No job can meet this deadline. Helm 4 cannot set "suspend" once another tool has changed that field.
+  startingDeadlineSeconds: 0
   {{- end }}
   jobTemplate:
     spec:

@@ -6,6 +6,7 @@ import json
 import secrets
 import shutil
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 
@@ -13,6 +14,7 @@ from tests.integration.deployment.helm.chart import (
     ALL_FEATURES,
     CHART,
     CommandError,
+    by_name,
     config_map_of,
     container_of,
     pod_of,
@@ -24,8 +26,15 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.nightly
 
 KINDS = "statefulsets,services,configmaps,poddisruptionbudgets,cronjobs,persistentvolumeclaims,secrets"
-FIRST_RELEASE = "0e95c5fab7e5346e21aaf219d02845f16daa3150"
-"""The commit of 0.6.0, which was the first release with a chart."""
+RELEASES = {
+    "0.6.0": "0e95c5fab7e5346e21aaf219d02845f16daa3150",
+    "0.7.0": "078973dcb905c22e83be3dd4f6bce347c9f2a225",
+}
+"""The commits of the releases with a chart."""
+GOOD = {"backup": {"enabled": True}, "extraConfig": ["maxClientCnxns=200"]}
+LIMITS = {"resources": {"limits": {"memory": "1Gi"}}}
+REFUSED = LIMITS | {"backup": {"enabled": True, "schedule": "0 24 * * *"}}
+"""Kubernetes accepts the StatefulSet with these values, and refuses the CronJob."""
 
 
 @pytest.fixture(scope="module")
@@ -53,6 +62,14 @@ def versions(cluster, release: str = "coord") -> dict[str, str]:
     return {
         f"{item['kind']}/{item['metadata']['name']}": item["metadata"]["resourceVersion"] for item in items
     }
+
+
+def released_chart(version: str, directory):
+    return released_source(RELEASES[version], directory, ["contrib/helm"]) / "contrib/helm/coord"
+
+
+def config_maps(cluster) -> dict[str, dict]:
+    return {item["metadata"]["name"]: item["data"] for item in cluster.get("configmaps")["items"]}
 
 
 def monitoring_definition(kind: str) -> dict:
@@ -118,11 +135,12 @@ def test_install_upgrade_and_uninstall(cluster, tmp_path) -> None:
 
 
 @pytest.mark.parametrize("options", [[], ["--reuse-values"], ["--reuse-values", "--set=maintenance=true"]])
-def test_an_installation_of_the_first_release_upgrades(cluster, tmp_path, options) -> None:
-    released = released_source(FIRST_RELEASE, tmp_path, ["contrib/helm"]) / "contrib/helm/coord"
+@pytest.mark.parametrize("version", RELEASES)
+def test_an_installation_of_a_release_upgrades(cluster, tmp_path, version, options) -> None:
+    released = released_chart(version, tmp_path)
     values = {"tls": {"existingSecret": "certificates"}, "backup": {"enabled": True}}
     cluster.helm("install", "coord", released, **values)
-    kept = ("secret/coord-members", "configmap/coord")
+    kept = ("secret/coord-members", f"configmap/{config_map_of(cluster.get('statefulset/coord'))}")
     data = [cluster.get(name)["data"] for name in kept]
     objects = versions(cluster).keys()
     backup = container_of(cluster.get("cronjob/coord-backup"))
@@ -158,21 +176,67 @@ def test_the_config_maps_of_running_pods_are_kept(cluster) -> None:
     assert not last_lines()
 
 
-def test_the_maintenance_mode_outlasts_an_upgrade(cluster) -> None:
+@pytest.mark.parametrize("version", [*RELEASES, "current"])
+@pytest.mark.parametrize("change", [{}, {"extraConfig": ["maxClientCnxns=300"]}])
+def test_a_refused_upgrade_is_rolled_back(cluster, tmp_path, version, change) -> None:
+    first = CHART if version == "current" else released_chart(version, tmp_path)
+    cluster.helm("install", "coord", first, backup={"enabled": True})
+    cluster.helm("upgrade", "coord", CHART, **GOOD)
+    good_members = cluster.get("statefulset/coord")
+    good_files = config_maps(cluster)
+    assert len(good_files) == 2
+
+    with pytest.raises(CommandError, match="above maximum"):
+        cluster.helm("upgrade", "coord", CHART, **GOOD | REFUSED | change)
+    assert "limits" in container_of(cluster.get("statefulset/coord"))["resources"]
+    assert config_map_of(good_members) in config_maps(cluster)
+    # Helm 4.2 tolerates an object outside the failed revision, but earlier versions refuse the rollback.
+    listed = by_name(cluster.run("helm", "get", "manifest", "coord", "--revision=3"))
+    assert {f"ConfigMap/{name}" for name in config_maps(cluster)} <= listed.keys()
+
+    cluster.run("helm", "rollback", "coord", "2")
+    assert cluster.get("statefulset/coord")["spec"] == good_members["spec"]
+    assert config_maps(cluster) == good_files
+
+
+def test_two_upgrades_undo_a_refused_one_that_has_dropped_an_object(cluster) -> None:
+    good = GOOD | {"networkPolicy": {"enabled": True}}
+    cluster.helm("install", "coord", CHART, **good)
+    good_members = cluster.get("statefulset/coord")["spec"]
+    with pytest.raises(CommandError, match="above maximum"):
+        cluster.helm("upgrade", "coord", CHART, **GOOD | REFUSED)
+    with suppress(CommandError):  # only Helm 4.2 and later can roll this back
+        cluster.run("helm", "rollback", "coord", "1")
+    cluster.helm("upgrade", "coord", CHART, **GOOD | LIMITS)
+    cluster.helm("upgrade", "coord", CHART, **good)
+    assert cluster.get("statefulset/coord")["spec"] == good_members
+    assert cluster.get("networkpolicy/coord")
+
+
+@pytest.mark.parametrize("suspensions", [[], [True, False], [True]])
+def test_the_maintenance_mode_outlasts_an_upgrade(cluster, suspensions) -> None:
     cluster.helm("install", "coord", CHART, backup={"enabled": True})
+    for suspend in suspensions:
+        cluster.run(
+            "kubectl",
+            "patch",
+            "cronjob/coord-backup",
+            f"--patch={json.dumps({'spec': {'suspend': suspend}})}",
+        )
+    backup_job = cluster.get("cronjob/coord-backup")["spec"]
     serving = cluster.get("statefulset/coord")["spec"]
     cluster.helm("upgrade", "coord", CHART, "--reuse-values", maintenance=True)
     cluster.helm("upgrade", "coord", CHART, "--reuse-values", image="coord:2")
     members = cluster.get("statefulset/coord")
     assert container_of(members)["command"][0] == "sh"
     assert not [key for key in container_of(members) if key.endswith("Probe")]
-    assert cluster.get("cronjob/coord-backup")["spec"]["suspend"]
+    assert cluster.get("cronjob/coord-backup")["spec"]["startingDeadlineSeconds"] == 0
     backups = pod_of(cluster.get("statefulset/coord-restore"))["spec"]
     cluster.create(core_object("Pod", "coord-restore-0", spec=backups))  # Pod Security must admit it.
 
     cluster.helm("upgrade", "coord", CHART, "--reuse-values", maintenance=False)
     assert cluster.get("statefulset/coord")["spec"] == serving
-    assert not cluster.get("cronjob/coord-backup")["spec"]["suspend"]
+    assert cluster.get("cronjob/coord-backup")["spec"] == backup_job
     assert "StatefulSet/coord-restore" not in versions(cluster)
 
 

@@ -179,12 +179,19 @@ def restore_steps() -> list[str]:
     return re.findall(r"```text\n(.*?)```", section, re.DOTALL)
 
 
-def test_the_manual_restores_the_backup(tools, tmp_path: Path) -> None:
+def test_no_step_of_the_restore_waits_without_a_limit() -> None:
+    waits = re.findall(r"kubectl (?:wait|rollout|delete) .*", "".join(restore_steps()))
+    assert waits
+    assert [line for line in waits if not re.search("--timeout=|--wait=false", line)] == []
+
+
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_the_manual_restores_the_backup(tools, tmp_path: Path, is_abandoned: bool) -> None:
     release = Release(tools, tmp_path, ALL_FEATURES)
     with release.serving(), connect(release.pods[-1].hosts, tls=release.tls) as zk:
         zk.create("/kept", b"data")
         backup = release.back_up()
-        zk.delete("/kept")
+        zk.set("/kept", b"newer")
     lost = release.pods[1].directory
     shutil.rmtree(lost / "data")
     (lost / "data").mkdir()
@@ -203,21 +210,27 @@ def test_the_manual_restores_the_backup(tools, tmp_path: Path) -> None:
         script = re.sub(r"kubectl exec (?:-i )?(\S+) --", rf"env -C {tmp_path}/\1", below(Path("."), script))
         return run(["sh", "-c", script], environment)
 
-    _, copy, move_away, restore, _, clean_up = restore_steps()
+    _, copy, move_away, restore, _, clean_up, abandon = restore_steps()
     run_step(copy.replace("FILE", backup.name))
 
-    def highest_token() -> int:
-        return max(map(int, re.findall(r"highest possible fencing token: (\d+)", run_step(move_away))))
+    def highest_token(time: str) -> int:
+        output = run_step(re.sub(r"\$\(date .*?\)", time, move_away))
+        return max(map(int, re.findall(r"highest possible fencing token: (\d+)", output)))
 
     # The first attempt is interrupted after one member.
-    first = highest_token()
+    first = highest_token("first")
     run_step(restore.replace("HIGHEST", str(first)).replace("0 1 2", "0"))
-    second = highest_token()
+    second = highest_token("second")
     assert second > first
     assert run_step(restore.replace("HIGHEST", str(second))).count("restored:") == 3
+    if is_abandoned:
+        for pod in release.pods:
+            commands = abandon.splitlines()[: 2 if pod.directory == lost else 3]
+            script = "\n".join(commands).replace("coord-N", pod.directory.name)
+            run_step(script.replace("OLD", "before-restore-first"))
     with release.serving():
         run_step(clean_up)
         for pod in release.pods:
             with connect(pod.hosts, tls=release.tls) as zk:
-                assert zk.get("/kept")[0] == b"data"
+                assert zk.get("/kept")[0] == (b"newer" if is_abandoned else b"data")
     assert not list(tmp_path.glob("*/data/*restore*"))

@@ -120,6 +120,15 @@ def test_the_backup_has_limits_only_on_request(tools) -> None:
             assert container_of(objects[name])["resources"] == requests | resources
 
 
+def test_argo_cd_prunes_neither_the_backups_nor_the_secret(tools) -> None:
+    options = {
+        name: item["metadata"].get("annotations", {}).get("argocd.argoproj.io/sync-options")
+        for name, item in tools.render(**ALL_FEATURES).items()
+    }
+    kept = {name for name, option in options.items() if option == "Prune=false"}
+    assert kept == {"PersistentVolumeClaim/coord-backups", "Secret/coord-members"}
+
+
 def test_each_configuration_has_its_own_config_map(tools) -> None:
     def name_with(**values) -> str:
         return config_map_of(tools.render(**values)["StatefulSet/coord"])

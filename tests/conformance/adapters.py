@@ -16,6 +16,7 @@ from uuid import uuid4
 import trio
 
 from coord import OPEN_ACL, NodeExists
+from coord.internal.tasks import background_task
 from coord.recipes.kafka.records import PartitionState, encode_state, state_path
 from recipes import CURATOR
 from tests.conformance.base_adapters import Adapter, Holder
@@ -435,6 +436,76 @@ class DoubleBarrier(Holder):
     async def count(self):
         """If a round starts with only the named member, the znode `ready` raises the count."""
         return await self.count_children(self.path)
+
+
+class CyclicBarrier(DoubleBarrier):
+    recipe = "CyclicBarrier"
+    named = False
+    invalid = (BAD_DATA, *BAD_TIMEOUTS, ("count", 0), ("count", 1.5), ("count", 1001))
+
+    def make(self):
+        return self.api.CyclicBarrier(self.zk, self.path, **self.pick("data", "acl", count=2))
+
+    async def pass_by(self):
+        with suppress(self.api.BarrierBroken):
+            await super().pass_by()
+
+    async def count(self):
+        return await self.count_children(f"{self.path}/cyclic-barrier/members")
+
+
+class CyclicBarrierWait(Adapter):
+    """The body follows a `wait()`. The peer is the other member of the group."""
+
+    recipe = "CyclicBarrier"
+    waits = needs_partner = has_timeout = True
+
+    def make(self):
+        return self.api.CyclicBarrier(self.zk, self.path, 2)
+
+    def gate(self):
+        """It is closed while the peer is about to call `wait()`."""
+        return self.api.Barrier(self.zk, f"{self.path}/gate")
+
+    @asynccontextmanager
+    async def member_after_the_peer(self):
+        async with self.make() as member:
+            await self.gate().wait()
+            yield member
+
+    async def use(self):
+        async with self.make() as member:
+            await self.body(await member.wait(**self.pick("timeout")))
+
+    async def occupy(self):
+        """Call `wait()` when cancelled, because leaving without it would fail the subject's wait."""
+        self.record(None)
+        while True:
+            with suppress(self.api.BarrierBroken):
+                async with self.make() as member:
+                    try:
+                        await trio.sleep_forever()
+                    finally:
+                        with (
+                            trio.CancelScope(shield=True),
+                            suppress(self.api.BarrierBroken, trio.TooSlowError),
+                        ):
+                            await member.wait(timeout=0)
+
+    async def allow(self):
+        while True:
+            await self.pass_by()
+
+    async def pass_by(self):
+        await self.gate().close()
+        with suppress(self.api.BarrierBroken):
+            async with self.make() as member, background_task(self._open_gate_after_arrival):
+                await member.wait()
+
+    async def _open_gate_after_arrival(self):
+        while (await self.zk.exists(f"{self.path}/cyclic-barrier/waits")).version == 0:
+            pass
+        await self.gate().open()
 
 
 # -- groups ---------------------------------------------------------------------------------------------

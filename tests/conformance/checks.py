@@ -333,6 +333,8 @@ def invalid_arguments_are_rejected_without_side_effects(scene):
 def text_is_stored_as_utf8(scene):
     scene.enter(data="hôte7")
     stored = [scene.world.portal.call(scene.world.zk.get, path)[0] for path in scene.znodes()]
+    if scene.adapter.recipe == "CyclicBarrier":  # the data follows a line with the member's seat
+        stored = [data.partition(b"\n")[2] for data in stored]
     assert "hôte7".encode() in stored
 
 

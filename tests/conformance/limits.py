@@ -9,7 +9,7 @@ from __future__ import annotations
 import trio
 
 from coord.recipes.semaphore.semaphore import BRIEF_WAIT_SECONDS
-from recipes import SemaphoreMismatch
+from recipes import LayoutConflict, SemaphoreMismatch
 from tests.conformance import adapters
 from tests.conformance.checks import Rule, check
 
@@ -92,6 +92,15 @@ def each_consumer_applies_its_own_tries(scene):
     assert scene.count() == 0
     put_an_item_that_was_tried_once()
     assert scene.entered(scene.start(tries=3)).handle.tries == 2
+
+
+@_check_of(adapters.CyclicBarrier)
+def the_count_of_a_barrier_changes_only_while_it_has_no_members(scene):
+    for count in (2, 3, 1):
+        members = [scene.start(count=count, as_peer=number > 0) for number in range(count)]
+        assert sorted(scene.entered(member).handle.index for member in members) == list(range(count))
+        _assert_fails(scene, LayoutConflict, count=count + 1)
+        scene.stop(*members)
 
 
 @_check_of(adapters.MultiLease)

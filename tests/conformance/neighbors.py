@@ -157,6 +157,16 @@ NEIGHBORS = (
     Neighbor("kazoo's DoubleBarrier", ("DoubleBarrier",), _znode("/" + GUID.replace("-", "")), KAZOO),
     Neighbor("Curator's DistributedDoubleBarrier", ("DoubleBarrier",), _znode(f"/{GUID}"), CURATOR),
     Neighbor(
+        "kazoo's DoubleBarrier",
+        ("CyclicBarrier",),
+        _znode("/" + GUID.replace("-", "")),
+        KAZOO,
+        conflicts=True,
+    ),
+    Neighbor(
+        "Curator's DistributedDoubleBarrier", ("CyclicBarrier",), _znode(f"/{GUID}"), CURATOR, conflicts=True
+    ),
+    Neighbor(
         "kazoo's Party", ("Party",), lambda kazoo, path: kazoo.Party(path).join(), KAZOO, is_seen=_count_is(2)
     ),
     Neighbor(

@@ -12,12 +12,12 @@ from tests.conformance.checks import CHECKS, Rule
 
 NOT_RECIPES = {
     "layouts and codecs": "CURATOR CURATOR_LATCH KAZOO KAZOO_SHALLOW Kind Layout INT32 INT64 TEXT",
-    "exceptions": """BadEntry BarrierLost BrokerIdTaken ControllerMoved EndpointTaken GrantLost ItemLost
-        LayoutConflict LeadershipLost LockLost MemberNameTaken NotLeader OutcomeUnknown PermitLost
+    "exceptions": """BadEntry BarrierBroken BarrierLost BrokerIdTaken ControllerMoved EndpointTaken GrantLost
+        ItemLost LayoutConflict LeadershipLost LockLost MemberNameTaken NotLeader OutcomeUnknown PermitLost
         NotEnoughReplicas RECIPE_ERRORS SemaphoreMismatch WrongCluster""",
     "objects that a recipe returns, which are checked with that recipe": """CacheEvents CachedTree Grant Item
         LiveConfig Membership PartitionGrant PartyChanges Registration Run ServiceChanges ServiceMember
-        FollowerTracker Term""",
+        BarrierMember FollowerTracker Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
         Member Participant PendingItem QueueStatus
         PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
@@ -47,6 +47,7 @@ NOT_APPLICABLE = {
         "It does not count its participants. A restarted one waits until its old grant has expired.": """
             ContenderQueue Controller Election Lock MultiLock Once Queue RateLimiter ReadWriteLock Semaphore
             Timetable""",
+        "Its members have no names. A restarted one waits for the next group.": "CyclicBarrier",
     },
     Rule.LIMITS: {
         "It has no limit that a program chooses.": """Barrier BrokerRegistry Cache ContenderQueue Controller

@@ -57,7 +57,7 @@ OBSERVERS = {
 }
 """The methods that only read, with their arguments."""
 
-OPEN_PATHS = ("Discovery", "DoubleBarrier", "Once", "Party")
+OPEN_PATHS = ("CyclicBarrier", "Discovery", "DoubleBarrier", "Once", "Party")
 """The recipes whose `acl` does not cover their path. Released programs rely on that."""
 
 VARIANTS = [

@@ -85,6 +85,8 @@ BLOCKS = {
     "Once.turn": [lambda api, zk, path: api.Once(zk, path).turn("monday")],
     "DoubleBarrier": [lambda api, zk, path: api.DoubleBarrier(zk, path, 1)],
     "DoubleBarrier.enter": [lambda api, zk, path: api.DoubleBarrier(zk, path, 1).enter()],
+    "CyclicBarrier": [lambda api, zk, path: api.CyclicBarrier(zk, path, 1)],
+    "CyclicBarrier.enter": [lambda api, zk, path: api.CyclicBarrier(zk, path, 1).enter()],
     "Queue.take": [_take],
     "Item.consume": [_take, lambda api, item, path: item.consume()],
     "Party.join": [lambda api, zk, path: api.Party(zk, path).join()],
@@ -365,7 +367,8 @@ OTHER_NAMES = {
         Lease.release MultiLease.release""",
     "tests/unit/bridge/test_finalizers.py checks the one implementation that all recipes share.": """
         Lock.release MultiLock.release ReadWriteLock.release Semaphore.release Election.release
-        DoubleBarrier.release ContenderQueue.release _ReadLock.release _WriteLock.release""",
+        CyclicBarrier.release DoubleBarrier.release ContenderQueue.release _ReadLock.release
+        _WriteLock.release""",
 }
 """What else can be exited, closed or released, with the reason why it needs no check of its own here."""
 

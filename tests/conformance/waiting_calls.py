@@ -116,6 +116,15 @@ WAITING_CALLS = [
     WaitingCall("Queue.take", adapters.QueueTake),
     WaitingCall("RateLimiter.acquire", adapters.RateLimiter, checks_session=False),
     WaitingCall("DoubleBarrier.enter", adapters.DoubleBarrier, options=("timeout",)),
+    WaitingCall("CyclicBarrier.enter", adapters.CyclicBarrier, options=("timeout",)),
+    WaitingCall(
+        "BarrierMember.wait",
+        adapters.CyclicBarrierWait,
+        target=lambda own: own.member_after_the_peer(),
+        options=("timeout",),
+        acquires=False,
+        checks_session=False,
+    ),
     WaitingCall(
         "BrokerRegistry.leave",
         adapters.Controller,
@@ -215,7 +224,7 @@ OTHER_CALLS = {
         Topics.elect_preferred Topics.reassign Topics.records Topics.settle Topics.state Topics.states
         Topics.describe Topics.elect_unclean Topics.extend Topics.plan_moves Topics.recover
         BrokerRegistry.cluster_id BrokerRegistry.retire BrokerRegistry.set_cluster_id
-        Controller.standby PartitionGrant.change_isr PartitionGrant.verify
+        BarrierMember.verify Controller.standby PartitionGrant.change_isr PartitionGrant.verify
         Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
         BrokerRegistry.watch Topics.watch CacheEvents.aclose PartyChanges.aclose ServiceChanges.aclose""",
     "It has no timeout. It waits for a former owner of its name for a limited time.": """
@@ -228,6 +237,7 @@ OTHER_CALLS = {
         LiveConfig.transitions LiveConfig.wait_transition PartyChanges.receive ServiceChanges.receive
         PartitionGrant.wait_lost PartitionGrant.wait_revoked Term.wait_lost Term.wait_revoked
         Grant.wait_stopping PartitionGrant.wait_stopping Term.wait_stopping
+        BarrierMember.wait_lost BarrierMember.wait_revoked BarrierMember.wait_stopping
         FollowerTracker.wait_followers FollowerTracker.wait_replicated""",
     "It does not wait.": "PartitionGrant.track_followers",
     "Only ReadWriteLock calls it.": "ReadLock.__init__ WriteLock.__init__",

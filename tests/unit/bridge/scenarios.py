@@ -247,6 +247,17 @@ async def double_barrier(c: Any, zk: Any) -> None:
         assert (participant.name, participant.data) == ("a", b"host")
 
 
+async def cyclic_barrier(c: Any, zk: Any) -> None:
+    async with c.CyclicBarrier(zk, "/training", 1) as member:
+        assert isinstance(member, c.BarrierMember)
+        assert member.index == 0
+        await member.wait()
+        await member.wait(timeout=60)
+        member.ensure()
+    async with c.CyclicBarrier(zk, "/training", 1, "host").enter(timeout=60) as member:
+        assert not member.lost
+
+
 async def enqueuing_in_transactions(c: Any, zk: Any) -> None:
     first, second = c.Queue(zk, "/first"), c.Queue(zk, "/second")
     async with zk.transaction() as transaction:

@@ -131,6 +131,7 @@ async def drop_blocks(api: Any, zk: Any) -> None:
         "Election.lead": api.Election(zk, "/b").lead,
         "Queue.take": api.Queue(zk, "/c").take,
         "DoubleBarrier.enter": api.DoubleBarrier(zk, "/d", 2).enter,
+        "CyclicBarrier.enter": api.CyclicBarrier(zk, "/e", 2).enter,
     }.items():
         with pytest.warns(RuntimeWarning, match=rf"{name}\(\) was never entered"):
             call()

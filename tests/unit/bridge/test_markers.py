@@ -180,7 +180,7 @@ def test_the_recipes_that_can_be_released() -> None:
     assert {cls.__name__ for cls in PROXIED_CLASSES if gives_grants(cls)} == {
         "ContenderQueue",
         *("Lock", "MultiLock", "ReadLock", "WriteLock", "ReadWriteLock"),
-        *("Semaphore", "Election", "DoubleBarrier"),
+        *("Semaphore", "Election", "DoubleBarrier", "CyclicBarrier"),
     }
 
 

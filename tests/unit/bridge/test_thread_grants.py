@@ -38,6 +38,7 @@ HELD: dict[str, tuple[Callable[[Client], Any], str]] = {
     "semaphore": (lambda zk: blocking.Semaphore(zk, "/a", 1), "acquire"),
     "election": (lambda zk: blocking.Election(zk, "/a"), "lead"),
     "double barrier": (lambda zk: blocking.DoubleBarrier(zk, "/a", 1), "enter"),
+    "cyclic barrier": (lambda zk: blocking.CyclicBarrier(zk, "/a", 1), "enter"),
 }
 
 
@@ -56,7 +57,7 @@ def test_a_grant_is_held_until_it_is_released(world: World, zk: Client, name: st
         with pytest.raises(blocking.GrantLost, match="its block has ended"):
             grant.ensure()
     with getattr(recipe, acquire)() as grant:
-        assert isinstance(grant, Grant)
+        assert isinstance(grant, blocking.BarrierMember if name == "cyclic barrier" else Grant)
         assert zk.exists(grant.path)
     assert zk.exists(grant.path) is None
 

@@ -104,6 +104,18 @@ async def limited(zk, period=60, timeout=1):
     await times_out(limiter.acquire(timeout=timeout))
 
 
+async def waits_alone(zk, duration):
+    async def stay_behind():
+        with pytest.raises(recipes.BarrierBroken):
+            await hang(recipes.CyclicBarrier(zk, "/p", 2))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(stay_behind)
+        with pytest.raises(recipes.BarrierBroken):
+            async with recipes.CyclicBarrier(zk, "/p", 2) as member:
+                await times_out(member.wait(timeout=duration))
+
+
 async def stable_config(zk, duration):
     async with recipes.watch_config(zk, "/p", default=1) as config:
         assert await config.wait_value(bool, held_for=duration) == 1
@@ -211,6 +223,10 @@ DURATIONS = {
     "DoubleBarrier.enter(timeout)": lambda zk, d: times_out(
         recipes.DoubleBarrier(zk, "/p", 2).enter(timeout=d)
     ),
+    "CyclicBarrier.enter(timeout)": lambda zk, d: times_out(
+        recipes.CyclicBarrier(zk, "/p", 2).enter(timeout=d)
+    ),
+    "BarrierMember.wait(timeout)": waits_alone,
     "Once(within)": lambda zk, d: recipes.Once(zk, "/p", within=d).turn(),
     "Once(remember)": lambda zk, d: recipes.Once(zk, "/p", remember=d).turn(1),
     "Once.turn(timeout)": lambda zk, d: held(

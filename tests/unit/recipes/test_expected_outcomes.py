@@ -13,6 +13,7 @@ import coord
 from coord.recipes import (
     Barrier,
     Counter,
+    CyclicBarrier,
     DoubleBarrier,
     Lease,
     Lock,
@@ -47,6 +48,12 @@ async def use_barrier(zk: coord.Client, work: Work) -> None:
 async def use_counter(zk: coord.Client, work: Work) -> None:
     await Counter(zk, PATH).add(1)
     await work()
+
+
+async def use_cyclic_barrier(zk: coord.Client, work: Work) -> None:
+    async with CyclicBarrier(zk, PATH, 2) as member:
+        await member.wait()
+        await work()
 
 
 async def use_double_barrier(zk: coord.Client, work: Work) -> None:

@@ -13,7 +13,7 @@ import coord
 from coord import Client
 from coord.recipes.queues.claiming import IDLE_QUEUES
 from coord.wire.records import Op
-from recipes import Counter, DoubleBarrier, Lock, Queue, ReadWriteLock, Semaphore
+from recipes import Counter, CyclicBarrier, DoubleBarrier, Lock, Queue, ReadWriteLock, Semaphore
 from tests.support.extent import NIGHTLY
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit, until
@@ -280,4 +280,30 @@ async def test_only_the_last_member_opens_a_double_barrier(hosts: str, zk: Clien
         await turns.reach(WAITERS)
         # With Apache ZooKeeper, each client may send one more request, to prove its session.
         assert everybody.asked(Op.MULTI) <= 1 + CLIENTS
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_step_of_a_cyclic_barrier_sends_a_few_events_to_each_member(hosts: str) -> None:
+    entered = Turns()
+    passed = Turns()
+    may_wait = trio.Event()
+
+    async def take_part(client: Client) -> None:
+        async with CyclicBarrier(client, PATH, WAITERS) as member:
+            entered.enter()
+            await may_wait.wait()
+            await member.wait()
+            passed.enter()
+            await trio.sleep_forever()
+
+    async with crowd(hosts) as everybody, trio.open_nursery() as nursery:
+        await join_queue(nursery, everybody, take_part)
+        await entered.reach(WAITERS)
+        await everybody.settle()
+        before = everybody.events
+        may_wait.set()
+        await passed.reach(WAITERS)
+        await everybody.settle()
+        # An arrival notifies the member and its successor. The release notifies each client.
+        assert everybody.events - before <= 2 * WAITERS + CLIENTS
         nursery.cancel_scope.cancel()

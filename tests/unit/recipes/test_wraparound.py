@@ -34,6 +34,7 @@ from recipes import (
     BrokerRegistry,
     Cache,
     Counter,
+    CyclicBarrier,
     Discovery,
     DoubleBarrier,
     Election,
@@ -194,6 +195,21 @@ async def pass_double_barrier(zk: Client, rounds: Rounds) -> None:
     assert events == ["arrived", "arrived", "worked", "worked", "left", "left"] * ROUNDS
 
 
+async def pass_cyclic_barrier(zk: Client, rounds: Rounds) -> None:
+    events = []
+
+    async def member(delay: float) -> None:
+        async with CyclicBarrier(zk, PATH, count=2) as place:
+            await trio.sleep(delay)
+            events.append("worked")
+            await place.wait()
+            events.append("passed")
+
+    for _ in rounds:
+        await together(partial(member, 0), partial(member, 0.5))
+    assert events == ["worked", "worked", "passed", "passed"] * ROUNDS
+
+
 async def elect(zk: Client, rounds: Rounds) -> None:
     send, receive = trio.open_memory_channel(0)
     async with trio.open_nursery() as nursery:
@@ -322,6 +338,7 @@ RECIPES = {
     "Timetable": follow_timetable,
     "Barrier": pass_barrier,
     "DoubleBarrier": pass_double_barrier,
+    "CyclicBarrier": pass_cyclic_barrier,
     "Election": elect,
     "Party": join_party,
     "Discovery": discover,

@@ -14,7 +14,18 @@ import coord
 from coord.recipes.base.attempts import CONTENTION_SECONDS
 from coord.recipes.once.layout import turn_key
 from coord.wire.records import Op
-from recipes import CURATOR, KAZOO, DoubleBarrier, Lock, MultiLock, Once, Queue, RateLimiter, Semaphore
+from recipes import (
+    CURATOR,
+    KAZOO,
+    CyclicBarrier,
+    DoubleBarrier,
+    Lock,
+    MultiLock,
+    Once,
+    Queue,
+    RateLimiter,
+    Semaphore,
+)
 from tests.support.proxy import open_proxy
 from tests.unit.recipes.contenders import until_empty, until_waiting
 
@@ -152,6 +163,14 @@ async def test_simultaneous_attempts_enter_a_double_barrier_that_lacks_one_membe
         nursery.start_soon(enter, DoubleBarrier(zk, PATH, 2))
         await until_waiting(zk, PATH, 1)
         assert await count_successes(4, lambda: DoubleBarrier(zk, PATH, 2).enter(timeout=0)) == 4
+
+
+async def test_an_attempt_enters_a_cyclic_barrier_that_lacks_one_member(zk):
+    async with trio.open_nursery() as nursery:
+        for _ in range(2):
+            nursery.start_soon(enter, CyclicBarrier(zk, PATH, 3))
+        await until_waiting(zk, f"{PATH}/cyclic-barrier/members", 2)
+        assert await enter(CyclicBarrier(zk, PATH, 3).enter(timeout=0))
 
 
 @attempts

@@ -14,7 +14,17 @@ import trio
 
 import coord
 from coord import Client
-from recipes import DoubleBarrier, Election, Grant, GrantLost, Lock, Queue, ReadWriteLock, Semaphore
+from recipes import (
+    CyclicBarrier,
+    DoubleBarrier,
+    Election,
+    Grant,
+    GrantLost,
+    Lock,
+    Queue,
+    ReadWriteLock,
+    Semaphore,
+)
 from tests.support.waiting import until
 
 Held = Callable[[Client], AbstractAsyncContextManager[Grant]]
@@ -38,6 +48,7 @@ HELD: dict[str, Held] = {
     "permit": lambda zk: Semaphore(zk, "/semaphore", 1).acquire(),
     "item": item,
     "place in a double barrier": lambda zk: DoubleBarrier(zk, "/barrier", 1).enter(),
+    "place in a cyclic barrier": lambda zk: CyclicBarrier(zk, "/barrier", 1).enter(),
 }
 
 

@@ -10,7 +10,7 @@ import trio
 
 import coord
 from coord.testing import embedded_ensemble
-from recipes import Barrier, DoubleBarrier, Lock, Semaphore
+from recipes import Barrier, CyclicBarrier, DoubleBarrier, Lock, Semaphore
 from tests.robustness.simulation.recipes.network import ClientNetwork
 from tests.support.ensemble.lag import lagging
 
@@ -61,11 +61,24 @@ async def arrive_first(zk, read):
         await read()
 
 
+async def wait_last(zk, write):
+    async with CyclicBarrier(zk, "/recipe", 2) as member:
+        await write()
+        await member.wait()
+
+
+async def wait_first(zk, read):
+    async with CyclicBarrier(zk, "/recipe", 2) as member:
+        await member.wait()
+        await read()
+
+
 RECIPES = {
     "lock": handover(lambda zk: Lock(zk, "/recipe")),
     "semaphore": handover(lambda zk: Semaphore(zk, "/recipe", 1)),
     "barrier": (open_barrier, pass_barrier),
     "double barrier": (arrive_last, arrive_first),
+    "cyclic barrier": (wait_last, wait_first),
 }
 
 

@@ -90,7 +90,9 @@ class DeletionWatch:
         try:
             stat = read_stat(reply_of(self._call), REPLY_HEADER_BYTES)
         except NoNode:
-            self._connector.remove_watcher_soon(self)  # the server now watches for the znode's creation
+            # The server now watches for the znode's creation. Queue the removal before `close` can drop it.
+            self._connector.watches.unregister(self)
+            self._connector.remove_watcher_soon(self)
             self._mark_deleted()
         except CoordError:
             pass  # the session has ended, or the client is closed

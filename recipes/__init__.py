@@ -17,7 +17,7 @@ from coord.recipes import (
     # Leader election
     Election, LeadershipLost,
     # Barriers
-    Barrier, DoubleBarrier, Participant, BarrierLost,
+    Barrier, DoubleBarrier, Participant, BarrierLost, CyclicBarrier, BarrierMember, BarrierBroken,
     # Scheduled and run-once jobs
     Timetable, Once, Run, RunRecord, JobStatus,
     # Queues and partitioning
@@ -53,7 +53,8 @@ __all__ = [
     # Leader election
     "Election", "LeadershipLost",
     # Barriers
-    "Barrier", "DoubleBarrier", "Participant", "BarrierLost",
+    "Barrier", "DoubleBarrier", "Participant", "BarrierLost", "CyclicBarrier", "BarrierMember",
+    "BarrierBroken",
     # Scheduled and run-once jobs
     "Timetable", "Once", "Run", "RunRecord", "JobStatus",
     # Queues and partitioning

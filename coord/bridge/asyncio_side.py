@@ -59,7 +59,7 @@ from coord.bridge.proxy import (
     take_unread,
 )
 from coord.internal.callbacks import NotStarted, call_async, check_async
-from coord.internal.proxy_markers import is_grant_holder, is_job_run
+from coord.internal.proxy_markers import has_results_to_deliver, is_grant_holder, is_job_run
 from coord.internal.usage_hints import WITH_HINT
 from coord.recipes.base.exit_status import is_deliberate_exit
 
@@ -168,7 +168,10 @@ class AsyncioBlock(Generic[T]):
 
     def _lose(self) -> None:
         self._lost = True
-        self._cancel_body()
+        if self._in_body and has_results_to_deliver(self._block.enter_future.result()):
+            asyncio.get_running_loop().call_soon(self._cancel_body)  # after a task that is already woken
+        else:
+            self._cancel_body()
 
     def _cancel_body(self) -> None:
         task = self._task()

@@ -55,6 +55,10 @@ _LOSS_IN_THREADS: Final = {
         "the thread keeps running: `Grant.lost` becomes true, and leaving the block raises `BarrierLost`. "
         "The others then continue without us. A block that raises leaves at once."
     ),
+    "If another member fails, the block is cancelled and raises `BarrierBroken`.": (
+        "If another member fails, the thread keeps running, and the member's `wait`, its `ensure` and the "
+        "end of the block raise `BarrierBroken`."
+    ),
     "the block is cancelled and raises `ItemLost`: another consumer": (
         "the thread keeps running: `Item.lost` becomes true, and leaving the block raises `ItemLost`. "
         "Another consumer"

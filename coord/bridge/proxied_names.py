@@ -20,7 +20,7 @@ _RECIPE_NAMES: Final = (
     "Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Election", "Once", "Timetable",
     "Barrier", "DoubleBarrier", "Queue", "Counter", "Party", "Discovery", "ServiceProvider", "Cache",
     "Partitioner", "Lease", "MultiLease", "RateLimiter", "BrokerRegistry", "Topics", "Controller",
-    "EphemeralNode", "ContenderQueue",
+    "EphemeralNode", "ContenderQueue", "CyclicBarrier",
 )
 # fmt: on
 
@@ -29,6 +29,7 @@ RECIPE_MODULES: Final = {name: lazy_names.MODULES[name] for name in _RECIPE_NAME
 
 RECIPE_OBJECT_MODULES: Final = {
     "Grant": "coord.recipes.base.grant",
+    "BarrierMember": "coord.recipes.cyclic_barrier.member",
     "Term": "coord.recipes.kafka.controller_term",
     "PartitionGrant": "coord.recipes.kafka.partition_grant",
     "FollowerTracker": "coord.recipes.kafka.follower_tracker",

@@ -119,6 +119,8 @@ ATTRIBUTES: Final = {
     "Item": {"name": "str", "raw": "bytes", "token": "int"},
     "ReadWriteLock": {"read": "ReadLock", "write": "WriteLock"},
     "DoubleBarrier": {"path": "str", "data": "bytes"},
+    "CyclicBarrier": {"path": "str", "data": "bytes", "count": "int"},
+    "BarrierMember": {"index": "int"},
     **{name: {"path": "str"} for name in ("Barrier", "Cache", "Counter")},
     **{name: {"data": "bytes"} for name in ("Lock", "Semaphore")},
     "Once": {"path": "str"},
@@ -303,7 +305,7 @@ def _function(node: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[str]:
     if node.name == "acquire":
         _add_blocking(args)
     if "returns_grant" in decorators:  # the method acquires at once, and returns the held lock
-        returns = "_Grants" if "tuple[" in returns else "Grant"
+        returns = "_Grants" if "tuple[" in returns else returns.partition("[")[2].removesuffix("]")
         _add_keyword(args, "on_lost", "Callable[[Grant], object] | None")
     yield f"def {node.name}({ast.unparse(args)}) -> {returns}: ..."
 

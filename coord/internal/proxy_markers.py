@@ -114,6 +114,18 @@ def is_grant_holder(value: object) -> bool:
     return hasattr(type(value), "_holds_grant")
 
 
+def delivers_results_first(cls: C) -> C:
+    """Mark a grant whose loss can follow at once on a call that has succeeded.
+
+    In `coord.aio`, the block's task gets the result of that call before it is cancelled.
+    """
+    return _mark_class(cls, "_delivers_results_first")
+
+
+def has_results_to_deliver(value: object) -> bool:
+    return hasattr(type(value), "_delivers_results_first")
+
+
 def job_run(cls: C) -> C:
     """Mark the class of the argument that a scheduled job receives. It must have the property `lost`.
 

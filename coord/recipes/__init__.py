@@ -13,6 +13,7 @@ default, Curator's with ``layout=CURATOR``, and Kafka's brokers.
 `Semaphore`         a limited number of holders at a time              ``async with Semaphore(zk, "/x", 5):``
 `Election`          one leader; observers can watch who leads          ``await Election(zk, "/lead").run(fn)``
 `Barrier`           closed or open; tasks wait until it opens          ``await Barrier(zk, "/gate").wait()``
+`CyclicBarrier`     members pass each step together, or all fail       ``async with CyclicBarrier(zk, p, 3):``
 `DoubleBarrier`     members start together and finish together         ``async with DoubleBarrier(zk, p, 3):``
 `Queue`             an item is held while a worker processes it, then  ``async with queue.take() as item:``
                     consumed or put back
@@ -70,6 +71,7 @@ from coord.internal.lazy_imports import import_on_first_use
 from coord.internal.usage_hints import missing_name_error
 from coord.recipes.errors import (
     BadEntry,
+    BarrierBroken,
     BarrierLost,
     BrokerIdTaken,
     ControllerMoved,
@@ -102,6 +104,8 @@ if TYPE_CHECKING:  # `lazy_names` lists the same names for run time
     from coord.recipes.caches.tree import Added, Removed, Updated
     from coord.recipes.config import LiveConfig, watch_config
     from coord.recipes.counter import INT32, INT64, TEXT, Counter
+    from coord.recipes.cyclic_barrier.member import BarrierMember
+    from coord.recipes.cyclic_barrier.recipe import CyclicBarrier
     from coord.recipes.decorators import with_lock, with_semaphore
     from coord.recipes.double_barrier import DoubleBarrier
     from coord.recipes.election import Election
@@ -172,7 +176,9 @@ __all__ = [
     "Added",
     "BadEntry",
     "Barrier",
+    "BarrierBroken",
     "BarrierLost",
+    "BarrierMember",
     "Broker",
     "BrokerIdTaken",
     "BrokerInfo",
@@ -187,6 +193,7 @@ __all__ = [
     "Controller",
     "ControllerMoved",
     "Counter",
+    "CyclicBarrier",
     "Discovery",
     "DoubleBarrier",
     "Election",

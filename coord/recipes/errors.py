@@ -73,9 +73,15 @@ class OutcomeUnknown(ConnectionLost):
 
 
 class BarrierLost(GrantLost):
-    """The membership in a double barrier can no longer be guaranteed: the others may have continued."""
+    """The membership in a barrier can no longer be guaranteed: the others may have continued."""
 
     explanation = "the place in the barrier was lost"
+
+
+class BarrierBroken(BarrierLost):
+    """A member of a cyclic barrier has failed. The message says which one and, if that is known, how."""
+
+    explanation = "the barrier is broken"
 
 
 class MemberNameTaken(CoordError):

@@ -20,6 +20,8 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.caches.tree": "Added Removed Updated",
     "coord.recipes.config": "LiveConfig watch_config",
     "coord.recipes.counter": "INT32 INT64 TEXT Counter",
+    "coord.recipes.cyclic_barrier.member": "BarrierMember",
+    "coord.recipes.cyclic_barrier.recipe": "CyclicBarrier",
     "coord.recipes.decorators": "with_lock with_semaphore",
     "coord.recipes.double_barrier": "DoubleBarrier",
     "coord.recipes.election": "Election",

@@ -292,6 +292,7 @@ async def hold_grant(
     release: Callable[[], Awaitable[object]] | None = None,
     limit: WaitLimit = NO_LIMIT,
     wait_for_release: bool = True,
+    make_grant: Callable[[Client, OwnZnode, Guard, type[GrantLost], str], Grant] = Grant,
 ) -> AsyncIterator[Grant]:
     """Hold a grant during the block, and release it afterwards. `limit` also applies to the session check.
 
@@ -310,7 +311,7 @@ async def hold_grant(
     try:
         async with nullcontext() if hold_limit is None else hold_limit.enforce(client, own_release):
             with await _confirm_within(limit, client, policy, what) as guard:
-                grant = Grant(client, own_znode, guard, error, what)
+                grant = make_grant(client, own_znode, guard, error, what)
                 if hold_limit is not None:
                     hold_limit.apply_to(guard)
                     grant._hold_limit = hold_limit

@@ -1,0 +1,1 @@
+"""`CyclicBarrier`, which breaks when a member fails. Start with `recipe`; `group` has the steps' protocol."""

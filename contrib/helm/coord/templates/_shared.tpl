@@ -126,3 +126,12 @@ helm.sh/resource-policy: keep
 argocd.argoproj.io/sync-options: Prune=false
 argocd.argoproj.io/compare-options: IgnoreExtraneous
 {{- end }}
+
+{{/* The tools that own the CronJob's field "suspend" but have not installed it, such as kubectl after a pause. */}}
+{{- define "coord.suspendingTools" -}}
+{{- $cronJob := lookup "batch/v1" "CronJob" .Release.Namespace (printf "%s-backup" (include "coord.name" .)) -}}
+{{- range dig "metadata" "managedFields" list $cronJob -}}
+  {{- $fields := dig "fieldsV1" "f:spec" dict . -}}
+  {{- if and (hasKey $fields "f:suspend") (not (hasKey $fields "f:jobTemplate")) }}{{ .manager }} {{ end -}}
+{{- end -}}
+{{- end }}

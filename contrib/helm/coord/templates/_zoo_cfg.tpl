@@ -44,14 +44,16 @@ server.{{ add1 . }}={{ $name }}-{{ . }}.{{ $name }}-members:2888:3888
 {{- end }}
 
 {{/*
-The names of the earlier ConfigMaps that running pods may have to mount again, separated by spaces: that of the StatefulSet's
-current template, and those of the templates before it if its rollout has not finished.
+The names of the earlier ConfigMaps that the release keeps, separated by spaces. Running pods may have to mount them again, and a
+failed upgrade that drops one cannot be rolled back. They are therefore dropped together, once there are ten and the rollout has
+finished. That of the StatefulSet's current template always stays.
 */}}
 {{- define "coord.formerConfigMaps" -}}
 {{- $previous := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "coord.name" .) -}}
-{{- $names := list -}}
-{{- if ne (dig "status" "currentRevision" "" $previous) (dig "status" "updateRevision" "" $previous) -}}
-  {{- $names = dig "metadata" "annotations" "coord/former-config-maps" "" $previous | splitList " " -}}
+{{- $names := dig "metadata" "annotations" "coord/former-config-maps" "" $previous | splitList " " -}}
+{{- $isRolledOut := eq (dig "status" "currentRevision" "" $previous) (dig "status" "updateRevision" "" $previous) -}}
+{{- if and $isRolledOut (ge (len $names) 10) -}}
+  {{- $names = list -}}
 {{- end -}}
 {{- range dig "spec" "template" "spec" "volumes" list $previous -}}
   {{- if eq .name "configuration" -}}

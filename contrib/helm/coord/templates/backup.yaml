@@ -17,9 +17,11 @@ metadata:
 spec:
   schedule: {{ quote .Values.backup.schedule }}
   concurrencyPolicy: Forbid
-  {{- if .Values.maintenance }}
+  {{- if and .Values.maintenance (include "coord.suspendingTools" .) }}
   # No job can meet this deadline. Helm 4 cannot set "suspend" once another tool has changed that field.
   startingDeadlineSeconds: 0
+  {{- else if .Values.maintenance }}
+  suspend: true
   {{- end }}
   jobTemplate:
     spec:

@@ -17,21 +17,6 @@ metadata:
     argocd.argoproj.io/sync-options: PruneLast=true
 data: {{- dict "zoo.cfg" $file | toYaml | nindent 2 }}
 {{- end }}
-{{- $previous := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- range $configMap := dig "metadata" "annotations" "coord/former-config-maps" "" $previous | splitList " " | compact }}
-{{- if and (not (hasKey $files $configMap)) (lookup "v1" "ConfigMap" $.Release.Namespace $configMap) }}
----
-# This hook only deletes a ConfigMap that the upgrade drops. A failed upgrade would leave it behind, and so prevent a rollback.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $configMap }}
-  labels: {{- include "coord.labels" $ | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
-{{- end }}
-{{- end }}
 {{- if not .Values.memberSecret.existingSecret }}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace (printf "%s-members" $name) }}
 ---

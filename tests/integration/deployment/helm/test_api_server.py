@@ -169,9 +169,11 @@ def test_the_config_maps_of_running_pods_are_kept(cluster) -> None:
     assert last_lines() == {good: "snapCount=1000", bad: "snapCount=many", worse: "snapCount=more"}
     cluster.run("helm", "rollback", "coord", "1")
     assert last_lines() == {good: "snapCount=1000"}
-    second = deploy("snapCount=2000", rollout_ends=True)
-    third = deploy("snapCount=3000", rollout_ends=True)
-    assert last_lines().keys() == {second, third}
+    later = [deploy(f"snapCount={2000 + number}", rollout_ends=number < 9) for number in range(10)]
+    previous = deploy("snapCount=3000", rollout_ends=True)
+    assert last_lines().keys() == {good, *later, previous}, "none is dropped during a rollout"
+    current = deploy("snapCount=4000", rollout_ends=True)
+    assert last_lines().keys() == {previous, current}
     cluster.run("helm", "uninstall", "coord")
     assert not last_lines()
 
@@ -230,7 +232,8 @@ def test_the_maintenance_mode_outlasts_an_upgrade(cluster, suspensions) -> None:
     members = cluster.get("statefulset/coord")
     assert container_of(members)["command"][0] == "sh"
     assert not [key for key in container_of(members) if key.endswith("Probe")]
-    assert cluster.get("cronjob/coord-backup")["spec"]["startingDeadlineSeconds"] == 0
+    stop = {"startingDeadlineSeconds": 0} if suspensions else {"suspend": True}
+    assert cluster.get("cronjob/coord-backup")["spec"] == backup_job | stop
     backups = pod_of(cluster.get("statefulset/coord-restore"))["spec"]
     cluster.create(core_object("Pod", "coord-restore-0", spec=backups))  # Pod Security must admit it.
 

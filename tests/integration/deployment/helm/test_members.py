@@ -224,10 +224,11 @@ def test_the_manual_restores_the_backup(tools, tmp_path: Path, is_abandoned: boo
     assert second > first
     assert run_step(restore.replace("HIGHEST", str(second))).count("restored:") == 3
     if is_abandoned:
-        for pod in release.pods:
-            commands = abandon.splitlines()[: 2 if pod.directory == lost else 3]
-            script = "\n".join(commands).replace("coord-N", pod.directory.name)
-            run_step(script.replace("OLD", "before-restore-first"))
+        shutil.rmtree(lost / "data/coord")
+        for directory in {pod.directory for pod in release.pods} - {lost}:
+            script = abandon.replace("coord-N", directory.name).replace("OLD", "before-restore-first")
+            run_step(script)
+            assert "refused" in run_step(f"{script.rstrip()} || echo refused"), "a repetition changes nothing"
     with release.serving():
         run_step(clean_up)
         for pod in release.pods:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from math import inf
 from typing import Final, NamedTuple
@@ -11,6 +11,7 @@ import trio
 
 from coord import Client
 from recipes import Election, Lock, Queue, ReadWriteLock, Semaphore
+from tests.robustness.recipe_exploration.cyclic_barrier import Action, Plan
 
 PATH: Final = "/line"
 DONE: Final = "/done"
@@ -140,7 +141,16 @@ class Scenario(NamedTuple):
     """The number of contenders that the scenario needs."""
 
 
-CONTENDERS: Final = {
+class BarrierScenario(NamedTuple):
+    """The contenders are members of a cyclic barrier, whose groups follow `plans`."""
+
+    plans: Sequence[Plan]
+    contenders: int = 2
+    explores_entry: bool = False
+    """If false, the schedule begins when the first member has entered, so a short search gets further."""
+
+
+CONTENDERS: Final[dict[str, Scenario | BarrierScenario]] = {
     "lock": Scenario(lock),
     "lock with a timeout": Scenario(lock_with_a_timeout, contenders=3),
     "read-write lock": Scenario(read_write_lock),
@@ -150,4 +160,12 @@ CONTENDERS: Final = {
     "election": Scenario(election),
     "queue": Scenario(queue, put_items),
     "delayed queue": Scenario(queue, put_due_items),
+    "cyclic barrier": BarrierScenario([[[Action.WAIT, Action.WAIT]] * 2], explores_entry=True),
+    "cyclic barrier with an error": BarrierScenario(
+        [[[Action.WAIT, Action.RAISE], [Action.WAIT, Action.SLEEP]], [[], []]], contenders=3
+    ),
+    "cyclic barrier with a timeout": BarrierScenario(
+        [[[Action.WAIT_WITH_TIMEOUT, Action.WAIT], [Action.SLEEP]], [[], []]]
+    ),
+    "cyclic barrier with an early exit": BarrierScenario([[[Action.WAIT], []], [[], []]]),
 }

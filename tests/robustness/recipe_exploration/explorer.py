@@ -19,7 +19,14 @@ from coord import Client, SessionExpired
 from coord.internal.tasks import leaf_exceptions
 from coord.recipes.errors import GrantLost
 from coord.wire.records import WRITES, Op
-from tests.robustness.recipe_exploration.contenders import CONTENDERS, Contend, CriticalSection
+from tests.robustness.recipe_exploration.contenders import (
+    CONTENDERS,
+    BarrierScenario,
+    Contend,
+    CriticalSection,
+    Scenario,
+)
+from tests.robustness.recipe_exploration.cyclic_barrier import BarrierChecker
 from tests.robustness.recipe_exploration.schedules import Schedule, all_schedules
 from tests.robustness.recipe_exploration.server import (
     EXPIRY_TICK_SECONDS,
@@ -49,7 +56,7 @@ def run_schedule(recipe: str, contenders: int, schedule: Schedule) -> CriticalSe
 
 
 async def _run_contenders(recipe: str, contenders: int, schedule: Schedule, section: CriticalSection) -> None:
-    contend, prepare, _ = CONTENDERS[recipe]
+    scenario = CONTENDERS[recipe]
     network = ScheduledNetwork(contenders, MemoryServer())
     async with trio.open_nursery() as serving, AsyncExitStack() as stack:
         serving.start_soon(_run_expiry_ticks, network)
@@ -57,12 +64,16 @@ async def _run_contenders(recipe: str, contenders: int, schedule: Schedule, sect
         clients = [
             await stack.enter_async_context(network.client(client_id)) for client_id in network.numbers
         ]
-        await prepare(clients[0])
+        if isinstance(scenario, Scenario):
+            await scenario.prepare(clients[0])
         network.schedule = schedule
         with trio.fail_after(TIMEOUT_SECONDS):
-            async with trio.open_nursery() as nursery:
-                for number, client in enumerate(clients):
-                    nursery.start_soon(_contend, contend, client, number, section)
+            if isinstance(scenario, Scenario):
+                async with trio.open_nursery() as nursery:
+                    for number, client in enumerate(clients):
+                        nursery.start_soon(_contend, scenario.contend, client, number, section)
+            else:
+                await _run_barrier(scenario, clients, network)
         network.schedule = None
         for client in clients:
             await client.janitor.idle()
@@ -82,6 +93,18 @@ async def _contend(contend: Contend, client: Client, number: int, section: Criti
             return
         except (GrantLost, SessionExpired):
             pass
+
+
+async def _run_barrier(scenario: BarrierScenario, clients: list[Client], network: ScheduledNetwork) -> None:
+    checker = BarrierChecker(scenario.plans, lambda: [network.server.replica.machine])
+    schedule = network.schedule
+    network.schedule = schedule if scenario.explores_entry else None
+    async with trio.open_nursery() as nursery:
+        for client in clients:
+            nursery.start_soon(checker.take_part, client)
+        await checker.first_entry.wait()
+        network.schedule = schedule
+    checker.check_results()
 
 
 async def _run_expiry_ticks(network: ScheduledNetwork) -> None:

@@ -5,9 +5,12 @@ from __future__ import annotations
 import pytest
 
 from coord.recipes.base import contender_queue
-from tests.robustness.recipe_exploration.contenders import CONTENDERS
+from tests.robustness.recipe_exploration.contenders import CONTENDERS, BarrierScenario
 from tests.robustness.recipe_exploration.explorer import explore, run_schedule
 from tests.robustness.recipe_exploration.schedules import Choice, Schedule, all_schedules
+from tests.support.extent import nightly_only
+
+BARRIERS = [name for name, scenario in CONTENDERS.items() if isinstance(scenario, BarrierScenario)]
 
 
 def test_all_schedules_are_tried_with_the_fewest_deviations_first() -> None:
@@ -26,7 +29,7 @@ def test_all_schedules_are_tried_with_the_fewest_deviations_first() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("recipe", CONTENDERS)
+@pytest.mark.parametrize("recipe", [nightly_only(name) if name in BARRIERS else name for name in CONTENDERS])
 def test_contenders_without_faults(recipe: str) -> None:
     outcome = explore(recipe, changes=1, faults=0)
     if outcome.schedules < 10 and not outcome.failure:  # a lock sends so few requests that more is affordable
@@ -34,6 +37,12 @@ def test_contenders_without_faults(recipe: str) -> None:
     assert outcome.ended
     assert not outcome.failure
     assert outcome.schedules >= 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("recipe", BARRIERS)
+def test_a_barrier_in_the_default_order(recipe: str) -> None:
+    run_schedule(recipe, CONTENDERS[recipe].contenders, Schedule())
 
 
 @pytest.mark.slow

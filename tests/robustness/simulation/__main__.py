@@ -1,9 +1,9 @@
 """Run many seeds of the simulator on all cores, or replay one seed with its trace.
 
-Each seed runs in six parts: consensus peers alone (`cluster`), full members with simulated clients
+Each seed runs in seven parts: consensus peers alone (`cluster`), full members with simulated clients
 (`full_stack.ensemble`), full members of which some end for good (`full_stack.survivors`), peers whose disks
-are rolled back (`stale_disks`), the real recipes and clients on a real ensemble (`recipes.run`), and caches
-that resume on such an ensemble (`recipes.caches`).
+are rolled back (`stale_disks`), the real recipes and clients on a real ensemble (`recipes.run`), caches that
+resume on such an ensemble (`recipes.caches`), and cyclic barriers on it (`recipes.cyclic_barrier`).
 
 Synopsis::
 
@@ -36,6 +36,7 @@ def main(argv: list[str] | None = None) -> int:
     )
     parser.add_argument("--part", choices=PARTS, action="append", help="run only this part; repeatable")
     parser.add_argument("--seeds", type=int, default=1000, help="the number of seeds (default 1000)")
+    parser.add_argument("--barrier-seeds", type=int, help="replaces --seeds for the part `barriers`")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default 0)")
     parser.add_argument("--seed", type=int, help="run only this seed")
     parser.add_argument("--processes", type=int, help="the number of workers (default: one for each core)")
@@ -54,9 +55,13 @@ def main(argv: list[str] | None = None) -> int:
             PARTS[part](arguments.seed, print if arguments.trace else None).run()
             print(f"{part}, seed {arguments.seed}: passed")
         return 0
-    seeds = range(arguments.first, arguments.first + arguments.seeds)
+    seeds = dict.fromkeys(parts, range(arguments.first, arguments.first + arguments.seeds))
+    if arguments.barrier_seeds is not None:
+        seeds["barriers"] = range(arguments.first, arguments.first + arguments.barrier_seeds)
     # Every part runs, even if an earlier one has failed.
-    failed = [run_many(part, seeds, arguments.processes, keep_going=arguments.keep_going) for part in parts]
+    failed = [
+        run_many(part, seeds[part], arguments.processes, keep_going=arguments.keep_going) for part in parts
+    ]
     return 1 if any(failed) else 0
 
 

@@ -17,6 +17,7 @@ from tests.robustness.simulation.cluster import Cluster
 from tests.robustness.simulation.full_stack.ensemble import Ensemble
 from tests.robustness.simulation.full_stack.survivors import Survivors
 from tests.robustness.simulation.recipes.caches import CacheRun
+from tests.robustness.simulation.recipes.cyclic_barrier import BarrierRun
 from tests.robustness.simulation.recipes.run import RecipeRun
 from tests.robustness.simulation.stale_disks import StaleDisks
 
@@ -27,6 +28,7 @@ PARTS: Final[dict[str, Callable[[int, Callable[[str], None] | None], Cluster | R
     "stale": StaleDisks,
     "recipes": RecipeRun,
     "caches": CacheRun,
+    "barriers": BarrierRun,
 }
 
 

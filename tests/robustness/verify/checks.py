@@ -14,6 +14,7 @@ def _module(name: str, arguments: str = "") -> list[str]:
 
 SIMULATOR: Final = "tests.robustness.simulation"
 SERVER_PARTS: Final = "--part peers --part members --part survivors --part stale"
+CLIENT_PARTS: Final = "--part recipes --part caches --part barriers"
 RELEASE_TESTS: Final = (
     "tests/repository/released/test_mixed_servers.py tests/repository/released/test_mixed_workers.py"
 )
@@ -21,7 +22,7 @@ RELEASE_TESTS: Final = (
 # The simulator runs every seed that a mutant may name, which shows that these seeds pass without the mutant.
 CHECKS: Final = (
     Check("simulator", _module(SIMULATOR, f"{SERVER_PARTS} --seeds 100"), 600),
-    Check("whole-stack", _module(SIMULATOR, "--part recipes --part caches --seeds 200"), 1500),
+    Check("whole-stack", _module(SIMULATOR, f"{CLIENT_PARTS} --seeds 200 --barrier-seeds 50"), 1500),
     Check("explorer", _module("tests.robustness.exploration", "--short --seconds 15"), 600),
     Check("recipe-explorer", _module("tests.robustness.recipe_exploration", "--seconds 20"), 600),
     Check("nemesis", _module("tests.robustness.nemesis", "--seconds 120"), 600),

@@ -75,6 +75,9 @@ class RecipeRun:
         if self._trace is not None:
             self._trace(f"{self._clock.current_time():8.3f} {text}")
 
+    async def _run_scenario(self, work: Workload) -> None:
+        await SCENARIOS[self.scenario](work)
+
     async def _main(self) -> None:
         self._note(f"the scenario is {self.scenario}")
         async with (
@@ -92,7 +95,7 @@ class RecipeRun:
             async with trio.open_nursery() as nursery:
                 faults = await nursery.start(Faults(network).run)
                 with trio.move_on_after(FINISH_SECONDS) as limit:
-                    await SCENARIOS[self.scenario](workload)
+                    await self._run_scenario(workload)
                 assert not limit.cancelled_caught, f"it is stuck, with the znodes {_ephemerals(ensemble)}"
                 faults.cancel()
             self._done["voluntary moves"] = network.voluntary_moves

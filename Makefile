@@ -147,7 +147,7 @@ explore-large: $(VENV)/.ready  ## scenarios of both explorers that are too large
 	$(BIN)/python -m tests.robustness.exploration --large --seconds 600
 	$(BIN)/python -m tests.robustness.recipe_exploration --contenders 3 --changes 3 --faults 2 --seconds 600
 
-explore-recipes: $(VENV)/.ready  ## a bounded search of the orders of requests for locks and queues, with one fault
+explore-recipes: $(VENV)/.ready  ## a bounded search of the orders of requests for locks, queues and barriers, with one fault
 	$(BIN)/python -m tests.robustness.recipe_exploration
 
 sim-mutants: $(VENV)/.ready  ## inject known bugs, one at a time; the named seed, scenario or test must detect each (3 minutes)

@@ -1,4 +1,4 @@
-"""The demo of barriers, in which one worker is killed during a phase."""
+"""The demo of barriers, in which one worker is killed during a step."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ from tests.integration.demos.playing import confirmed_claims, play
 
 
 @pytest.mark.nightly
-def test_workers_start_and_finish_together() -> None:
+def test_a_killed_worker_breaks_the_barrier_and_a_new_group_finishes() -> None:
     assert confirmed_claims(play("barriers")).splitlines() == [
         "no worker passes the closed barrier",
-        "the phase does not start with two of three workers",
-        "no worker leaves the phase while carl is working",
-        "the other workers have left the phase",
+        "the job does not start with two of three workers",
+        "no worker begins step 2 while carl is in step 1",
+        "the others get BarrierBroken, which names carl",
+        "no worker continues without a full group",
+        "a new group takes all steps, and finishes",
     ]

@@ -217,6 +217,9 @@ def test_two_upgrades_undo_a_refused_one_that_has_dropped_an_object(cluster) -> 
 
 @pytest.mark.parametrize("suspensions", [[], [True, False], [True]])
 def test_the_maintenance_mode_outlasts_an_upgrade(cluster, suspensions) -> None:
+    def backup_job_fields() -> dict:
+        return cluster.get("cronjob/coord-backup")["spec"] | {"jobTemplate": None}  # the image changes
+
     cluster.helm("install", "coord", CHART, backup={"enabled": True})
     for suspend in suspensions:
         cluster.run(
@@ -225,7 +228,7 @@ def test_the_maintenance_mode_outlasts_an_upgrade(cluster, suspensions) -> None:
             "cronjob/coord-backup",
             f"--patch={json.dumps({'spec': {'suspend': suspend}})}",
         )
-    backup_job = cluster.get("cronjob/coord-backup")["spec"]
+    backup_job = backup_job_fields()
     serving = cluster.get("statefulset/coord")["spec"]
     cluster.helm("upgrade", "coord", CHART, "--reuse-values", maintenance=True)
     cluster.helm("upgrade", "coord", CHART, "--reuse-values", image="coord:2")
@@ -233,13 +236,13 @@ def test_the_maintenance_mode_outlasts_an_upgrade(cluster, suspensions) -> None:
     assert container_of(members)["command"][0] == "sh"
     assert not [key for key in container_of(members) if key.endswith("Probe")]
     stop = {"startingDeadlineSeconds": 0} if suspensions else {"suspend": True}
-    assert cluster.get("cronjob/coord-backup")["spec"] == backup_job | stop
+    assert backup_job_fields() == backup_job | stop
     backups = pod_of(cluster.get("statefulset/coord-restore"))["spec"]
     cluster.create(core_object("Pod", "coord-restore-0", spec=backups))  # Pod Security must admit it.
 
     cluster.helm("upgrade", "coord", CHART, "--reuse-values", maintenance=False)
     assert cluster.get("statefulset/coord")["spec"] == serving
-    assert cluster.get("cronjob/coord-backup")["spec"] == backup_job
+    assert backup_job_fields() == backup_job
     assert "StatefulSet/coord-restore" not in versions(cluster)
 
 

@@ -162,7 +162,7 @@ class BarrierChecker:
                 await self._wait(member, action)
 
     async def _wait(self, member: Member, action: Action) -> None:
-        """A member that gives up catches its error and goes on, which must not repair the barrier."""
+        """A member that gives up catches its error and continues, which must not repair the barrier."""
         timeout = PATIENCE_SECONDS if action is Action.WAIT_WITH_TIMEOUT else inf
         seconds = PATIENCE_SECONDS if action is Action.WAIT_UNTIL_CANCELLED else inf
         member.reached.append("wait")

@@ -15,14 +15,16 @@ metadata:
   name: {{ $name }}-backup
   labels: {{- include "coord.labels" . | nindent 4 }}
 spec:
-  schedule: {{ quote .Values.backup.schedule }}
-  concurrencyPolicy: Forbid
   {{- if and .Values.maintenance (include "coord.suspendingTools" .) }}
-  # No job can meet this deadline. Helm 4 cannot set "suspend" once another tool has changed that field.
-  startingDeadlineSeconds: 0
-  {{- else if .Values.maintenance }}
+  # This day never comes. Helm 4 cannot set "suspend" once another tool has changed that field.
+  schedule: "0 0 31 2 *"
+  {{- else }}
+  schedule: {{ quote .Values.backup.schedule }}
+  {{- if .Values.maintenance }}
   suspend: true
   {{- end }}
+  {{- end }}
+  concurrencyPolicy: Forbid
   jobTemplate:
     spec:
       activeDeadlineSeconds: 3600

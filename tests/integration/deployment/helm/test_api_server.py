@@ -221,6 +221,9 @@ def test_the_maintenance_mode_outlasts_an_upgrade(cluster, suspensions) -> None:
         return cluster.get("cronjob/coord-backup")["spec"] | {"jobTemplate": None}  # the image changes
 
     cluster.helm("install", "coord", CHART, backup={"enabled": True})
+    cluster.run(
+        "kubectl", "patch", "cronjob/coord-backup", '--patch={"spec":{"startingDeadlineSeconds":600}}'
+    )
     for suspend in suspensions:
         cluster.run(
             "kubectl",
@@ -235,7 +238,7 @@ def test_the_maintenance_mode_outlasts_an_upgrade(cluster, suspensions) -> None:
     members = cluster.get("statefulset/coord")
     assert container_of(members)["command"][0] == "sh"
     assert not [key for key in container_of(members) if key.endswith("Probe")]
-    stop = {"startingDeadlineSeconds": 0} if suspensions else {"suspend": True}
+    stop = {"schedule": "0 0 31 2 *"} if suspensions else {"suspend": True}
     assert backup_job_fields() == backup_job | stop
     backups = pod_of(cluster.get("statefulset/coord-restore"))["spec"]
     cluster.create(core_object("Pod", "coord-restore-0", spec=backups))  # Pod Security must admit it.

@@ -242,7 +242,7 @@ async def test_the_first_timeout_names_ten_missing_members(zk: Client, nursery) 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
 async def test_a_barrier_stays_broken_after_a_caught_error(zk: Client, nursery, is_cancelled: bool) -> None:
-    async def go_on(member) -> None:
+    async def continue_waiting(member) -> None:
         with pytest.raises(trio.TooSlowError), trio.fail_after(0.1 if is_cancelled else 100):
             await member.wait(timeout=None if is_cancelled else 0.1)
         await survivor.result()  # the block is not cancelled
@@ -252,7 +252,7 @@ async def test_a_barrier_stays_broken_after_a_caught_error(zk: Client, nursery, 
                 await call()
 
     failing, survivor = await group_of(nursery, zk, zk)
-    failing.tell(go_on, "end")
+    failing.tell(continue_waiting, "end")
     assert_broken(await failing.result(), "w0")
     assert failing.steps == 1
     assert_broken(survivor.outcome, "w0", "was cancelled" if is_cancelled else "has timed out")
@@ -334,15 +334,15 @@ async def test_a_timeout_releases_a_step_that_all_have_reached(zk: Client, far, 
 @pytest.mark.parametrize("is_last", [False, True])
 async def test_a_lost_request_or_reply_breaks_nothing(zk: Client, far, nursery, fault, is_last) -> None:
     client, proxy = far
-    troubled, other = await group_of(nursery, client, zk)
+    faulty, other = await group_of(nursery, client, zk)
     for order, counter in (("wait", "waits"), ("end", "exits")):
-        first, second = (other, troubled) if is_last else (troubled, other)
+        first, second = (other, faulty) if is_last else (faulty, other)
         getattr(proxy, fault)(Op.MULTI)
         first.tell(order)
         await until_arrived(zk, 1, counter)
         second.tell(order)
-        await until(lambda: troubled.steps == other.steps == 1)
-    assert [await troubled.result(), await other.result()] == ["finished"] * 2
+        await until(lambda: faulty.steps == other.steps == 1)
+    assert [await faulty.result(), await other.result()] == ["finished"] * 2
 
 
 @pytest.mark.slow

@@ -92,6 +92,7 @@ class CyclicBarrier(SharedContextManager[BarrierMember]):
         """
         limit = WaitLimit.start(timeout)
         request = LockRequest(self, self._zk, self.path)  # in-process, to detect self-deadlock
+        request.check_not_inside()
         request.check_deadlock(limit.is_bounded)
         with request:
             znodes = BarrierZnodes(self._zk, self.path, self.count, self._acl)

@@ -247,7 +247,10 @@ class DoubleBarrier(SharedContextManager[Grant]):
         limit = WaitLimit.start(timeout)
         request = LockRequest(self, self._zk, self.path)  # in-process, to detect self-deadlock
         # `timeout` does not count as a limit here, because leaving would wait for the outer block.
-        request.check_not_inside()
+        if any(other.recipe is self for other in request.enclosing) and request.may_wait_forever(
+            is_bounded=False
+        ):
+            raise RuntimeError(f"this task is already inside {self!r}")
         request.check_deadlock(is_bounded=False)
         with request:
             own_znode, horizon = await self._enter(bytes_of(self.data if data is None else data), limit)

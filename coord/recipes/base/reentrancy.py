@@ -200,12 +200,6 @@ class LockRequest:
             warned.add(path)
             warn(logger, "%s will never be granted unless another thread releases it: %s", path, why)
 
-    def check_not_inside(self) -> None:
-        """Raise RuntimeError if the task is in a block of the same object, and has no deadline."""
-        is_inside = any(other.recipe is self.recipe for other in self.enclosing)
-        if is_inside and self.may_wait_forever(is_bounded=False):
-            raise RuntimeError(f"this task is already inside {self.recipe!r}")
-
     def check_deadlock(self, is_bounded: bool, limit: int = 1) -> None:
         """Call `report_deadlock` if the task would wait for itself. `limit` is the number of permits."""
         owner = self._owner

@@ -87,12 +87,10 @@ class CyclicBarrier(SharedContextManager[BarrierMember]):
         `timeout` (in seconds; None or -1 for no limit) bounds entering, but not leaving, and
         raises `trio.TooSlowError`. If another member fails, the block is cancelled and raises
         `BarrierBroken`. A member that loses its own place gets `BarrierLost`. Entering raises
-        `LayoutConflict` if the path has members of a `DoubleBarrier` or of another `count`, and RuntimeError
-        if this task is already in the barrier.
+        `LayoutConflict` if the path has members of a `DoubleBarrier` or of another `count`.
         """
         limit = WaitLimit.start(timeout)
         request = LockRequest(self, self._zk, self.path)  # in-process, to detect self-deadlock
-        request.check_not_inside()
         request.check_deadlock(limit.is_bounded)
         with request:
             znodes = BarrierZnodes(self._zk, self.path, self.count, self._acl)

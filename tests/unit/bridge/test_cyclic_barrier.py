@@ -56,17 +56,3 @@ def test_a_busy_event_loop_gets_the_result_of_a_wait_before_the_cancellation(wor
         pool.submit(fail_after_one_step, other)
         asyncio.run(main(other))
     assert events == ["passed"]
-
-
-def test_an_asyncio_task_cannot_enter_inside_its_own_block(world: World) -> None:
-    async def main() -> None:
-        async with aio.connect(world.hosts) as zk:
-            barrier = aio.CyclicBarrier(zk, "/b", 1)
-            async with barrier:
-                with pytest.raises(RuntimeError, match="already inside"):
-                    async with barrier.enter(timeout=1):
-                        pass
-            async with barrier as member:
-                assert member.index == 0
-
-    asyncio.run(main())

@@ -127,10 +127,11 @@ argocd.argoproj.io/sync-options: Prune=false
 argocd.argoproj.io/compare-options: IgnoreExtraneous
 {{- end }}
 
-{{/* The tools that own the CronJob's field "suspend" but have not installed it, such as kubectl after a pause. */}}
+{{/* The tools that own the CronJob's field "suspend" but have not installed it, such as kubectl after a pause. They
+matter only while that field is false. */}}
 {{- define "coord.suspendingTools" -}}
 {{- $cronJob := lookup "batch/v1" "CronJob" .Release.Namespace (printf "%s-backup" (include "coord.name" .)) -}}
-{{- range dig "metadata" "managedFields" list $cronJob -}}
+{{- range ternary list (dig "metadata" "managedFields" list $cronJob) (dig "spec" "suspend" false $cronJob) -}}
   {{- $fields := dig "fieldsV1" "f:spec" dict . -}}
   {{- if and (hasKey $fields "f:suspend") (not (hasKey $fields "f:jobTemplate")) }}{{ .manager }} {{ end -}}
 {{- end -}}

@@ -238,14 +238,14 @@ def test_the_maintenance_mode_outlasts_an_upgrade(cluster, suspensions) -> None:
     members = cluster.get("statefulset/coord")
     assert container_of(members)["command"][0] == "sh"
     assert not [key for key in container_of(members) if key.endswith("Probe")]
-    stop = {"schedule": "0 0 31 2 *"} if suspensions else {"suspend": True}
+    stop = {"schedule": "0 0 31 2 *"} if False in suspensions else {"suspend": True}
     assert backup_job_fields() == backup_job | stop
     backups = pod_of(cluster.get("statefulset/coord-restore"))["spec"]
     cluster.create(core_object("Pod", "coord-restore-0", spec=backups))  # Pod Security must admit it.
 
     cluster.helm("upgrade", "coord", CHART, "--reuse-values", maintenance=False)
     assert cluster.get("statefulset/coord")["spec"] == serving
-    assert backup_job_fields() == backup_job
+    assert backup_job_fields() in (backup_job, backup_job | {"suspend": False})  # Helm 3 also ends a pause
     assert "StatefulSet/coord-restore" not in versions(cluster)
 
 

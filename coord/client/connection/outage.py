@@ -123,7 +123,7 @@ def _lacks_local_server(reasons: dict[Address, str]) -> bool:
     if not all(address.host.port > 0 and address.ip.startswith(("127.", "::1")) for address in reasons):
         return False
     ipv4_reasons = [why for address, why in reasons.items() if ":" not in address.ip]
-    return all("refused" in why for why in ipv4_reasons or reasons.values())
+    return all("connection refused" in why.lower() for why in ipv4_reasons or reasons.values())
 
 
 def _format_reasons(reasons: dict[Address, str]) -> str:

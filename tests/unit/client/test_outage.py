@@ -160,7 +160,8 @@ async def test_a_client_that_was_connected_warns_only_of_a_longer_outage(
     ("reasons", "has_advice"),
     [
         ({"127.0.0.1": "connection refused", "::1": "cannot assign requested address"}, True),
-        ({"::1": "connection refused"}, True),
+        ({"::1": "[Errno 111] Connection refused"}, True),
+        ({"127.0.0.1": "the server refused the TLS connection: handshake failure"}, False),
         ({"127.0.0.1": "the server aborted the TLS handshake", "::1": "connection refused"}, False),
         ({"127.0.0.1": "connection refused", "192.0.2.1": "connection refused"}, False),
     ],

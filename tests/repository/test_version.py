@@ -20,6 +20,7 @@ FEATURE_LEVELS = {
     "0.5.0": 8,
     "0.6.0": 8,
     "0.7.0": 8,
+    "0.8.0": 8,
 }
 """The highest feature level of each released version."""
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 GRACE_SECONDS: Final = 3.0
 """The default length of a grace period in a thread."""
@@ -42,14 +42,25 @@ class Seen(Enum):
     """The function finishes its work."""
 
 
+class CutWork(NamedTuple):
+    """A period whose end has cancelled a call, although the function still held its grant."""
+
+    seconds: float
+    after_signal: bool
+    """Whether a signal has shortened the period."""
+
+
 class GracePeriod:
-    """The state of one call of a function. The `note_` methods are its inputs, and `cancel_time` is its
-    output. Any thread may call `note_seen` and `note_cancellation`, which only set flags."""
+    """The state of one call of a function.
+
+    The `note_` methods are its inputs. Any thread may call `note_seen` and `note_cancellation`, which only
+    set flags. The methods from `cancel_time` on decide about the pending call, and the public attributes
+    describe the function as a whole.
+    """
 
     def __init__(self, seconds: float | None, *, has_grace: bool = True, is_job: bool = False) -> None:
         self.seconds = GRACE_SECONDS if seconds is None else seconds
-        self.call_seconds = self.seconds
-        """The length of the period that applies to the current call."""
+        """The length of the period."""
         self.has_grace = has_grace
         """Whether the period applies. It never does after a loss."""
         self.is_notified = False
@@ -58,6 +69,8 @@ class GracePeriod:
         """Whether the function may have returned early because of the request."""
         self.may_take = False
         """Whether the function has seen that `lost` is true, and so takes further items on purpose."""
+        self._call_seconds = self.seconds  # the length of the period that applies to the current call
+        self._has_cut_work = False  # whether the end of the period has cancelled a call
         self._is_live_job = is_job
         self._is_requested = False
         self._is_shared = False
@@ -74,20 +87,20 @@ class GracePeriod:
         """Record that the function's caller was interrupted. This can precede the request that it causes.
         `in_item` says whether the function works on a queue item, in which case no call is an idle wait."""
         if not (in_item or self._is_shared) and now + SIGNAL_SECONDS < self._period_end:
-            self.call_seconds = min(self.seconds, SIGNAL_SECONDS)
-            self._period_end = now + self.call_seconds
+            self._call_seconds = min(self.seconds, SIGNAL_SECONDS)
+            self._period_end = now + self._call_seconds
 
     def note_call(self, now: float) -> None:
         """Record that the function has begun a call."""
         if self._is_requested and not self._is_shared:
             self._is_shared = True
-            self.call_seconds = self.seconds
+            self._call_seconds = self.seconds
             self._period_end = now + self.seconds
 
     def note_limit(self, now: float, seconds: float) -> None:
         """Record that a function with a period of `seconds`, which waits for this one, has to stop."""
         self.seconds = min(self.seconds, seconds)
-        self.call_seconds = min(self.call_seconds, seconds)
+        self._call_seconds = min(self._call_seconds, seconds)
         self._period_end = min(self._period_end, now + seconds)
 
     def note_end_of_grace(self) -> None:
@@ -109,6 +122,10 @@ class GracePeriod:
         if seen is not Seen.EVEN_IF_ENDING:
             self.may_be_incomplete = True
 
+    def note_attempt_to_cancel(self) -> None:
+        """Record that the pending call is being cancelled. It may still complete."""
+        self._has_cut_work = self.has_grace
+
     def note_cancellation(self) -> None:
         """Record that a cancelled call has notified the function. The calls of its cleanup then succeed."""
         self.is_notified = True
@@ -127,3 +144,22 @@ class GracePeriod:
         if self._is_live_job:
             times.append(now + JOB_CALL_SECONDS)
         return max(times)
+
+    def is_over(self, now: float) -> bool:
+        """Whether the time for the function's calls has run out."""
+        return self.cancel_time(now) <= now
+
+    def must_cancel_at_once(self, now: float) -> bool:
+        """Whether to cancel the pending call before it can take another step. At the end of a period, the
+        call first gets that step, in which it may turn out to end by itself."""
+        return self.is_over(now) and not self.has_grace
+
+    def must_cancel(self, *, ends_by_itself: bool) -> bool:
+        """Whether to cancel the pending call once its time has come."""
+        return not (self.has_grace and ends_by_itself)
+
+    def cut_work(self) -> CutWork | None:
+        """Return what to warn of after a cancelled call, if anything."""
+        if not self._has_cut_work:
+            return None
+        return CutWork(self._call_seconds, after_signal=self._call_seconds < self.seconds)

@@ -65,7 +65,6 @@ class ThreadCallback(AwaitedCallback):
         self._job_run: Any = None  # set if the function is a scheduled job
         self._grant = grant_of_item(args)  # set if the function has a grace period
         self._has_item = self._grant is not None
-        self._has_cut_work = False  # whether the end of the grace period has cancelled a call
         self._timer = trio.CancelScope()  # cancels the pending call at its deadline
         for argument in args:
             if isinstance(argument, Proxy):
@@ -196,11 +195,10 @@ class ThreadCallback(AwaitedCallback):
             return
         self._update_period()
         now = trio.current_time()
-        deadline = self._period.cancel_time(now)
         self._timer.cancel()
-        if deadline <= now and not self._period.has_grace:
+        if self._period.must_cancel_at_once(now):
             self._cancel(call)
-        elif deadline < inf:
+        elif (deadline := self._period.cancel_time(now)) < inf:
             self._timer = trio.CancelScope()
             trio.lowlevel.spawn_system_task(self._cancel_at, deadline, call, self._timer)
 
@@ -220,7 +218,7 @@ class ThreadCallback(AwaitedCallback):
             with trio.move_on_at(deadline):
                 await self.ended.wait()  # even if the deadline has passed, a `take` reaches the gate first
             self._update_period()
-            if not (self._period.has_grace and self._thread_gate.is_ending_call):
+            if self._period.must_cancel(ends_by_itself=self._thread_gate.is_ending_call):
                 self._cancel(call)
 
     def _cancel(self, call: _Call) -> None:
@@ -228,7 +226,7 @@ class ThreadCallback(AwaitedCallback):
             call.end_grace_periods()
         if not (self._period.is_notified or call.done()):
             self.cancelled_call = call
-            self._has_cut_work = self._period.has_grace
+            self._period.note_attempt_to_cancel()
             call.cancel()  # if this comes too late, the next call is cancelled
 
     def _cancel_idle_call(self) -> NoReturn:
@@ -251,10 +249,9 @@ class ThreadCallback(AwaitedCallback):
     def record_cancellation(self, call_name: str) -> None:
         """Record that a cancelled call has notified the function."""
         self._period.note_cancellation()
-        if self._grant is not None and self._has_cut_work:
-            seconds = self._period.call_seconds
+        if self._grant is not None and (cut := self._period.cut_work()) is not None:
             cancelled = f"a call of {self.name} ({call_name})"
-            warn_of_cut_work(self._grant, cancelled, seconds, after_signal=seconds < self._period.seconds)
+            warn_of_cut_work(self._grant, cancelled, cut.seconds, after_signal=cut.after_signal)
 
     # -- in the function's thread ---------------------------------------------------------------------
 

@@ -67,8 +67,7 @@ class ThreadGate(WorkGate):
         return (is_from_fail_after and self._has_expired_deadline) or super()._reports_request(error)
 
     def _refuse(self, owner: Task | Caller, path: str) -> bool:
-        now = trio.current_time()
-        if self._refusals and self._period.cancel_time(now) <= now:
+        if self._refusals and self._period.is_over(trio.current_time()):
             return False
         return super()._refuse(owner, path)
 

@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from coord.bridge.grace_period import GracePeriod, Seen
+from coord.bridge.grace_period import CutWork, GracePeriod, Seen
 
 INPUTS = {
     "request": lambda period, now: period.note_request(now),
@@ -15,6 +15,7 @@ INPUTS = {
     "call": lambda period, now: period.note_call(now),
     "second signal": lambda period, now: period.note_end_of_grace(),
     "loss": lambda period, now: period.note_loss(),
+    "attempt": lambda period, now: period.note_attempt_to_cancel(),
     "cancellation": lambda period, now: period.note_cancellation(),
     "seen": lambda period, now: period.note_seen(Seen.STOPPING, in_own_thread=True),
     "seen elsewhere": lambda period, now: period.note_seen(Seen.LOST, in_own_thread=False),
@@ -84,3 +85,38 @@ def test_what_the_function_has_seen(seen, in_own_thread):
     assert period.is_notified == in_own_thread
     assert period.may_take == (in_own_thread and seen is Seen.LOST)
     assert period.may_be_incomplete == (seen is not Seen.EVEN_IF_ENDING)
+
+
+@pytest.mark.parametrize(
+    ("events", "is_over", "at_once", "even_if_ending"),
+    [
+        ("request@1, call@2, call@9", False, False, False),
+        ("request@1, call@2, call@10", True, False, False),
+        ("request@1, call@2, loss@3", True, True, True),
+        ("request@1, call@2, second signal@3", True, True, True),
+        ("loss@1, request@1, seen elsewhere@2, call@5", False, False, True),
+    ],
+)
+def test_how_the_pending_call_is_cancelled(events, is_over, at_once, even_if_ending):
+    period = GracePeriod(8)
+    cancel_time(period, events)
+    now = float(events.rpartition("@")[2])
+    assert period.is_over(now) == is_over
+    assert period.must_cancel_at_once(now) == at_once
+    assert period.must_cancel(ends_by_itself=True) == even_if_ending
+    assert period.must_cancel(ends_by_itself=False)
+
+
+@pytest.mark.parametrize(
+    ("events", "expected"),
+    [
+        ("call@0, request@1", None),
+        ("call@0, request@1, attempt@9", CutWork(8, after_signal=False)),
+        ("call@0, signal@1, request@1, attempt@1.5", CutWork(0.5, after_signal=True)),
+        ("call@0, request@1, loss@2, attempt@2", None),
+    ],
+)
+def test_only_the_end_of_a_period_counts_as_cut_work(events, expected):
+    period = GracePeriod(8)
+    cancel_time(period, events)
+    assert period.cut_work() == expected

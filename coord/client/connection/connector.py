@@ -96,7 +96,6 @@ class Connector:
         self.announces_name = False  # whether to tell the servers this process's host and id
         self._core = core
         self._addresses = addresses
-        addresses.is_serving = partial(is_serving, open_stream)
         self._outage = Outage()  # the failures since the last connection
         self._connect_timeout = connect_timeout
         self._open_stream = open_stream
@@ -390,7 +389,8 @@ class Connector:
                             self._mover.interrupt()
                             await self._handoff.until_returned()
                             self._core.take_back()
-                        address = await self._addresses.next(nursery, has_session=self._core.id != 0)
+                        probe = partial(is_serving, self._open_stream) if self._core.id != 0 else None
+                        address = await self._addresses.next(nursery, probe=probe)
                         if address is None:
                             await self._end_failed_round()
                         else:

@@ -12,19 +12,13 @@ per client, so that clients spread over the servers. A failed round is followed 
 - An SRV record counts as one host. Before the first connection, the targets that have resolved get one
   attempt while another target is slow. Later, the last known addresses serve that purpose.
 - Each name has at most one lookup in flight, so that threads do not pile up if the resolver hangs.
-- If a lookup fails or is slow, a client that has a session tries the name's last known addresses. These are
-  *unconfirmed*: they may belong to another ensemble by now, so they serve only to resume the session.
-- An unconfirmed address never delays a confirmed one. It comes after them, its attempt ends when a lookup
-  finds another address to try, and it uses the backoff before the next round if any name has resolved.
-- A confirmed server may be silent, so the unconfirmed addresses are also probed in the background. One at
-  which a server answers gets a whole attempt, before the confirmed hosts that have already failed.
+- If a lookup fails or is slow, a client that has a session tries the name's `last_known_addresses`.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass, field
+from collections.abc import Iterable
 from math import inf
 from random import Random
 from typing import Final
@@ -33,8 +27,7 @@ import trio
 
 from coord.client.connection.host_resolver import HostResolver
 from coord.client.connection.hosts import SRV_PORT, Address, Host
-from coord.internal.doubling_pause import DoublingPause
-from coord.internal.tasks import gather
+from coord.client.connection.last_known_addresses import LastKnownAddresses, Probe
 
 logger = logging.getLogger("coord.client")
 
@@ -50,11 +43,6 @@ SLOW_LOOKUP_SECONDS: Final = 0.1
 """If a host's name takes longer to resolve, the hosts after it are tried first."""
 LOOKUP_TIMEOUT_SECONDS: Final = 5.0
 """If no lookup has finished, a round ends after this time."""
-FALLBACK_SHARE: Final = 3 / 4
-"""The fraction of a backoff that unconfirmed addresses may use. The connector queries zxids in the rest."""
-PROBE_PAUSE_MAX: Final = 1.0
-"""The longest pause between two probes of a host's unconfirmed addresses."""
-PROBE_SECONDS: Final = 2.0
 PREFERRED_SECONDS: Final = 1.0
 """How long the preferred hosts together may delay the others."""
 PREFERRED_SHARE_MAX: Final = 1 / 6
@@ -91,40 +79,6 @@ class _Priority:
             self.to_retry.append(host)
 
 
-@dataclass
-class _Fallbacks:
-    """The last known addresses that are still to be tried in a round."""
-
-    hosts: list[Host] = field(default_factory=list)
-    addresses: list[Address] = field(default_factory=list)  # further addresses of the current host
-    deadline: float = inf  # finite once they are using the backoff
-    backoff_ends_at: float = inf
-
-    def begin_backoff(self, now: float, seconds: float) -> None:
-        self.deadline = now + seconds * FALLBACK_SHARE
-        self.backoff_ends_at = now + seconds
-
-    def cancel_backoff(self) -> None:
-        self.deadline = inf
-        self.backoff_ends_at = inf
-
-
-@dataclass
-class _Search:
-    """What the client has learned since its last connection."""
-
-    failed: set[Host] = field(default_factory=set)
-    """The host of that connection, and those of the confirmed addresses that have failed since."""
-    probes: dict[Host, trio.CancelScope] = field(default_factory=dict)
-    answering: list[Address] = field(default_factory=list)
-    """The unconfirmed addresses that have passed a probe, and have not been tried since."""
-    has_answered: set[Address] = field(default_factory=set)
-
-    def cancel_probes(self) -> None:
-        for scope in self.probes.values():
-            scope.cancel()
-
-
 class HostProvider:
     """Yields the addresses to try, in rounds, like `StaticHostProvider` in ZooKeeper's Java client."""
 
@@ -134,9 +88,6 @@ class HostProvider:
         """In the order of trying; a tried host moves to the end."""
         self.preferred = list(preferred)
         self.accepts_read_only = False
-        self.is_serving: Callable[[Address], Awaitable[bool]] | None = None
-        """Probes an address. The connector sets it."""
-        self._search = _Search()
         self._priority = _Priority()
         self.demoted: set[Host] = set()
         """The preferred hosts to which a connection has failed, until they have passed their probes."""
@@ -144,7 +95,7 @@ class HostProvider:
         self._random = random
         self._resolver = HostResolver(distinct, random, self._end_superseded_attempt, self._try_early)
         self._lookups = self._resolver.lookups
-        self._fallbacks = _Fallbacks()
+        self._last_known = LastKnownAddresses(self._resolver, random, self._end_repeated_attempt)
         self._attempt: tuple[Address, trio.CancelScope] | None = None  # the latest connection attempt
         self._untried: list[Host] = []  # still to be tried in this round
         self._round_deadline = inf  # when this round ends if no name is resolved
@@ -155,14 +106,15 @@ class HostProvider:
         self._short_connections = 0  # consecutive ones
         self._session_timeout = inf
 
-    async def next(self, nursery: trio.Nursery, *, has_session: bool = False) -> Address | None:
+    async def next(self, nursery: trio.Nursery, *, probe: Probe | None = None) -> Address | None:
         """Return the next address to try, or None at the end of a failed round. The call after that waits for
-        the backoff first. Names are resolved in the background, in `nursery`. Only a client that
-        `has_session` gets unconfirmed addresses."""
+        the backoff first. Names are resolved in the background, in `nursery`. A client that has a
+        session passes a `probe`, and then also gets unconfirmed addresses."""
+        has_session = probe is not None
         if self._attempt is not None:
             self._plan_retry(*self._attempt)
             if self._attempt[0].is_confirmed:
-                self._search.failed.add(self._attempt[0].host)
+                self._last_known.note_failure(self._attempt[0].host)
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
@@ -172,18 +124,18 @@ class HostProvider:
             now = trio.current_time()
             if now >= self.resumes_at:
                 self._begin_round(nursery, now)
-                if has_session:
-                    self._start_probes(nursery)
-            if has_session and (address := self._pop_answering()):
+                if probe is not None:
+                    self._last_known.start_probes(self.hosts, probe, nursery)
+            if has_session and (address := self._last_known.pop_answering()):
                 return address
             host = next((host for host in self._untried if self._is_candidate(host, now)), None)
             if host is not None:
                 await self._select_host(host)
             elif self.resumes_at < inf:  # in the backoff between two rounds
                 await self._resolver.wait_for_change(self.resumes_at)
-            elif self._priority.to_retry and self._has_confirmed_address:
+            elif self._priority.to_retry and self._resolver.has_confirmed_address:
                 self._retry_preferred()
-            elif has_session and (address := self._pop_unconfirmed(now)):
+            elif has_session and (address := self._last_known.pop_next(now, self.hosts, self._draw_backoff)):
                 return address
             elif self._priority.to_retry:
                 self._retry_preferred()
@@ -199,11 +151,11 @@ class HostProvider:
         is unconfirmed, because an abandoned address often does not answer at all."""
         self._attempt = address, timeout
         waiting = [*self._untried, *(other.host for other in self._next_addresses)]
-        if address in self._search.has_answered:
+        if self._last_known.has_answered(address):
             return
         if not address.is_confirmed:
-            timeout.deadline = min(timeout.deadline, self._fallbacks.deadline)
-            waiting = [*self._fallbacks.hosts, *(other.host for other in self._fallbacks.addresses)]
+            timeout.deadline = min(timeout.deadline, self._last_known.deadline)
+            waiting = self._last_known.waiting_hosts()
         timeout.deadline = min(timeout.deadline, self._priority.deadline(address.host, waiting))
 
     def replace(self, hosts: list[Host]) -> None:
@@ -213,7 +165,7 @@ class HostProvider:
         self.preferred = [host for host in self.preferred if host in distinct]
         self._priority.end()
         self._resolver.replace(distinct)
-        self._end_search()
+        self._last_known.end_search()
         self._untried.clear()
         self._next_addresses.clear()
         self.resumes_at = -inf
@@ -229,8 +181,8 @@ class HostProvider:
         self._priority.end()
         self._untried.clear()
         self._next_addresses.clear()
-        self._fallbacks = _Fallbacks()
-        self._end_search()
+        self._last_known.begin_round([])
+        self._last_known.end_search()
         self._has_connected = True
         self._connected_at = trio.current_time()
         self._session_timeout = session_timeout
@@ -278,7 +230,7 @@ class HostProvider:
         self._random.shuffle(first)
         self._priority.begin(first, self.preferred_seconds)
         self._untried = first + [host for host in self.hosts if host not in first]
-        self._fallbacks = _Fallbacks(self._untried.copy())
+        self._last_known.begin_round(self._untried)
         for host in self.hosts:
             if host not in unused:
                 seconds = self.preferred_seconds / 2 if host in first else SLOW_LOOKUP_SECONDS
@@ -293,7 +245,7 @@ class HostProvider:
 
     def _retry_preferred(self) -> None:
         self._untried += [host for host in self._priority.to_retry if host not in self._untried]
-        self._fallbacks.hosts += self._priority.to_retry
+        self._last_known.add_hosts(self._priority.to_retry)
         self._priority.end()
 
     def _plan_retry(self, address: Address, timeout: trio.CancelScope) -> None:
@@ -315,7 +267,7 @@ class HostProvider:
         if lookup.addresses:
             self._move_to_end(host)
             self._next_addresses = lookup.addresses.copy()
-            self._fallbacks.cancel_backoff()
+            self._last_known.cancel_backoff()
 
     def _try_early(self, addresses: list[Address]) -> None:
         """Queue the partial result of an SRV record's lookup. The record keeps its turn in the round."""
@@ -336,14 +288,17 @@ class HostProvider:
 
     def _backoff(self) -> float:
         """Return the seconds until the next round, which grow exponentially and have jitter."""
-        longest = _longest_pause(self._failed_rounds)
+        seconds = self._draw_backoff()
         self._failed_rounds += 1
-        return longest * self.jitter()
+        return seconds
+
+    def _draw_backoff(self) -> float:
+        return _longest_pause(self._failed_rounds) * self.jitter()
 
     def _end_of_backoff(self, now: float) -> float:
         """Return when the next round starts. Unconfirmed addresses may have used a part of the backoff."""
         ends_at = now + self._backoff()
-        return ends_at if self._fallbacks.backoff_ends_at == inf else self._fallbacks.backoff_ends_at
+        return ends_at if self._last_known.backoff_ends_at == inf else self._last_known.backoff_ends_at
 
     def _pause_after_connection(self, duration: float) -> float:
         """Return the seconds to wait after a connection that has lasted for `duration` seconds."""
@@ -362,10 +317,6 @@ class HostProvider:
 
     # -- last known addresses -------------------------------------------------------------------------
 
-    @property
-    def _has_confirmed_address(self) -> bool:
-        return any(lookup.addresses for lookup in self._lookups.latest.values())
-
     def _end_superseded_attempt(self) -> None:
         """End an attempt at an unconfirmed address if its host has moved, or a confirmed one is waiting."""
         if self._attempt is None or self._attempt[0].is_confirmed:
@@ -376,83 +327,19 @@ class HostProvider:
         if is_in_the_way or self._resolver.is_outdated(address):
             timeout.deadline = -inf
 
-    def _end_search(self) -> None:
-        self._search.cancel_probes()
-        self._search = _Search()
-
-    def _start_probes(self, nursery: trio.Nursery) -> None:
-        for host in self.hosts:
-            if host not in self._search.probes and self._resolver.last_known(host):
-                self._search.probes[host] = trio.CancelScope()
-                nursery.start_soon(self._keep_probing, host, self._search.probes[host])
-
-    async def _keep_probing(self, host: Host, scope: trio.CancelScope) -> None:
-        """Without a confirmed address, no probe is needed, because every attempt gets the whole timeout."""
-        pause = DoublingPause(SLOW_LOOKUP_SECONDS, PROBE_PAUSE_MAX)
-        with scope:
-            while True:
-                await trio.sleep(pause.take())
-                if self._has_confirmed_address:
-                    with trio.move_on_after(PROBE_SECONDS):
-                        await gather(self._probe, self._unconfirmed(host))
-
-    async def _probe(self, address: Address) -> None:
-        search = self._search
-        if self.is_serving is None or not await self.is_serving(address) or address in search.answering:
+    def _end_repeated_attempt(self, failed: set[Host]) -> None:
+        """End an attempt at a confirmed address if its host has already `failed`."""
+        if self._attempt is None:
             return
-        search.answering.append(address)
-        self._resolver.wake()
-        # Only the first answer ends an attempt, so that a foreign server cannot starve a slow confirmed one.
-        is_first = address not in search.has_answered
-        search.has_answered.add(address)
-        if is_first and self._attempt is not None:
-            current, timeout = self._attempt
-            if current.is_confirmed and current.host in search.failed:
-                timeout.deadline = -inf
-
-    def _pop_answering(self) -> Address | None:
-        """Return an address that has passed a probe, unless a confirmed one has yet to fail."""
-        confirmed = {other.host for lookup in self._lookups.latest.values() for other in lookup.addresses}
-        while self._search.answering and confirmed <= self._search.failed:
-            address = self._search.answering.pop(0)
-            if not self._resolver.is_outdated(address):
-                return address
-        return None
-
-    def _unconfirmed(self, host: Host) -> list[Address]:
-        """Return the host's last known addresses that its latest lookup does not replace."""
-        resolved = {address.host for address in self._lookups.latest[host].addresses}
-        return [address for address in self._resolver.last_known(host) if address.host not in resolved]
-
-    def _pop_unconfirmed(self, now: float) -> Address | None:
-        """Return the next last known address, or None if no address or no time is left in this round."""
-        fallbacks = self._fallbacks
-        while now < fallbacks.deadline and (fallbacks.addresses or fallbacks.hosts):
-            if not fallbacks.addresses:
-                self._queue_last_known()
-            elif not self._resolver.is_outdated(address := fallbacks.addresses.pop()):
-                if self._has_confirmed_address and fallbacks.deadline == inf:
-                    fallbacks.begin_backoff(now, _longest_pause(self._failed_rounds) * self.jitter())
-                return address
-        return None
-
-    def _queue_last_known(self) -> None:
-        """Queue the next host's unconfirmed addresses. If its lookup is slow, the host keeps its turn in the
-        round, so that the result of the lookup is tried, too."""
-        hosts = self._fallbacks.hosts
-        # The backoff may suffice for only one attempt, so a preferred host must not always come first.
-        host = min(hosts, key=self.hosts.index) if self._has_confirmed_address else hosts[0]
-        hosts.remove(host)
-        if known := self._unconfirmed(host):
-            self._random.shuffle(known)
-            self._fallbacks.addresses = known
-            self._move_to_end(host)
+        address, timeout = self._attempt
+        if address.is_confirmed and address.host in failed:
+            timeout.deadline = -inf
 
     async def _wait_for_slow_lookups(self, now: float, has_session: bool) -> None:
         """Wait until a lookup finishes, the round ends, or the last known addresses are due again."""
         if has_session and any(map(self._resolver.last_known, self._untried)):
             await self._resolver.wait_for_change(min(self._round_deadline, now + self._backoff()))
-            self._fallbacks.hosts = self._untried.copy()
+            self._last_known.replace_hosts(self._untried)
         else:
             await self._resolver.wait_for_change(self._round_deadline)
 

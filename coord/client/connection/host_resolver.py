@@ -72,6 +72,11 @@ class HostResolver:
         lookups = self.lookups.latest.items()
         return [(Address(host, ""), _describe(lookup)) for host, lookup in lookups if not lookup.addresses]
 
+    @property
+    def has_confirmed_address(self) -> bool:
+        """Whether the latest lookup of any host has found an address."""
+        return any(lookup.addresses for lookup in self.lookups.latest.values())
+
     def last_known(self, host: Host) -> list[Address]:
         """Return the addresses that earlier lookups have found, as unconfirmed addresses."""
         if host.port == LOCAL_PORT:

@@ -110,15 +110,19 @@ class ConnectionLost(CoordError):
 
 
 class RequestTooLarge(ConnectionLost):
-    """The connection was lost during a large request. Servers close it if a request exceeds their limit."""
+    """The connection was lost during a large request. Servers close it if a request exceeds their limit.
 
-    def __init__(self, size: int, *, path: str = "", operation: str = "") -> None:
-        super().__init__(
+    A `detail` replaces the whole message. Recipes use it to say what does not fit, and what to do.
+    """
+
+    def __init__(self, size: int, *, path: str = "", operation: str = "", detail: str = "") -> None:
+        default = (
             f"the connection was lost during a request of {size} bytes; servers close the connection if a "
-            "request exceeds their size limit (jute.maxbuffer, 1048575 bytes by default)",
-            path=path,
-            operation=operation,
+            "request exceeds their size limit (jute.maxbuffer, 1048575 bytes by default)"
         )
+        super().__init__(detail or default, path=path, operation=operation)
+        if detail:
+            self.args = (detail,)
         self.size = size
         """The size of the request in bytes."""
 

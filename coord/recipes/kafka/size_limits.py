@@ -31,18 +31,14 @@ def explain_size(advice: str) -> Iterator[None]:
     try:
         yield
     except RequestTooLarge as error:
-        error.detail = f"{advice} ({error})"
-        error.args = (error.detail,)
-        raise
+        detail = f"{advice} ({error})"
+        raise RequestTooLarge(error.size, path=error.path, operation=error.operation, detail=detail) from None
 
 
 async def check_size(zk: Client, path: str, size: int, advice: str) -> None:
     """Raise `RequestTooLarge` if the server would not accept `size` bytes for the znode."""
     if size > RECORD_BYTES_MAX:
-        error = RequestTooLarge(size, path=path)
-        error.detail = advice
-        error.args = (advice,)  # nothing was sent, so the connection was not lost
-        raise error
+        raise RequestTooLarge(size, path=path, detail=advice)
     if size > REQUEST_BYTES:
         transaction = zk.transaction()
         transaction.check(path, INT_MAX)

@@ -26,13 +26,11 @@ async def check_request_size(
         longest_operation = _create_bytes(zk.chroot + permit_path, b"", acl)
         reserved = OTHER_OPERATIONS * longest_operation + len((zk.chroot + limit_path).encode())
         fitting = (FRAME_BYTES_MAX - reserved) // permit_bytes
-        error = RequestTooLarge(permits * permit_bytes, path=path)
-        error.detail = (
+        detail = (
             f"at most {fitting} permits of {path} fit into one request with the default jute.maxbuffer, got "
             f"{permits}: let each permit stand for a larger unit, pass less data, or raise that limit"
         )
-        error.args = (error.detail,)  # the client's connection was not lost
-        raise error
+        raise RequestTooLarge(permits * permit_bytes, path=path, detail=detail)
 
 
 def _create_bytes(path: str, data: bytes, acl: Sequence[ACL]) -> int:

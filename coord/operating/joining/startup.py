@@ -118,13 +118,15 @@ class MemberStartup:
             log.warning("this member has no vote until a leader admits it", extra=what)
         disk.set_join_name(str(self._discovery))
         port = self._address.ports.election_port
-        # fmt: off
         self._waiting = waiting = WaitingServer(
-            self._config, self._discovery, disk.owner.disk, port, self._timings,
+            self._config,
+            self._discovery,
+            disk.owner.disk,
+            port,
+            self._timings,
             has_data=disk.has_data,
             why_no_vote=disk.why_no_vote(),
         )
-        # fmt: on
         async with waiting.listening():
             while (members := await waiting.wait_for_ensemble()) is not None:
                 with suppress(*RETRYABLE_ERRORS):

@@ -396,13 +396,16 @@ class MemberNetwork:
                 secured = await self._tls.accept(stream)
                 check = partial(self._check_peer, secured, address)
                 rejection = self._tls.rejection_reason(secured)
-                # fmt: off
                 handshake = accept_handshake(
-                    secured, self._me, purpose, others, self._own_info, check,
+                    secured,
+                    self._me,
+                    purpose,
+                    others,
+                    self._own_info,
+                    check,
                     rejection=rejection,
                     allow_clients=allow_clients,
                 )
-                # fmt: on
                 member, peer_info, purpose = await handshake
                 if member != UNKNOWN_ID:
                     self._reject_duplicate(member, peer_info, address)

@@ -14,8 +14,8 @@ from typing import Final
 from benchmarks.harness.servers import Ensemble
 from benchmarks.harness.wire import HOST, Connection, Reply, Request, create_many, get_data, multi, set_data
 from coord import ACL, Id, Perms
+from coord.wire.cache_resumption import FIRST_REQUEST, MissedChanges, Position
 from coord.wire.records import AddWatchMode, AddWatchRequest, CreateRequest, Op
-from coord.wire.resumption import FIRST_REQUEST, MissedChanges, Position
 
 SESSIONS: Final = 50
 OUTSTANDING: Final = 20

@@ -46,6 +46,7 @@ from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import BadArguments, SessionExpired, Unimplemented
 from coord.internal.proxy_markers import internal_members
 from coord.internal.usage_hints import AsyncWithOnly
+from coord.wire.cache_resumption import FIRST_REQUEST, MissedChanges, Position
 from coord.wire.records import (
     REPLY_HEADER_BYTES,
     AddWatchMode,
@@ -55,7 +56,6 @@ from coord.wire.records import (
     Stat,
     WatcherEvent,
 )
-from coord.wire.resumption import FIRST_REQUEST, MissedChanges, Position
 
 logger = logging.getLogger("coord.client")
 

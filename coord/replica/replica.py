@@ -47,12 +47,12 @@ from coord.limits import (
 )
 from coord.replica.audit import Audit
 from coord.replica.clients.blocked_connections import BlockedConnections
+from coord.replica.clients.cache_resumption import SILENT_OPS, ChangeRecorder
 from coord.replica.clients.connected_clients import ConnectedClients
 from coord.replica.clients.connection import Connection
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.clients.handshake import Handshakes
 from coord.replica.clients.request_router import RequestRouter
-from coord.replica.clients.resumption import SILENT_OPS, ChangeRecorder
 from coord.replica.clients.session_tracker import assign_session_ids
 from coord.replica.clients.syncs import Syncs
 from coord.replica.clients.unreplicated_sessions import LocalSessions, ReadOnlyMode

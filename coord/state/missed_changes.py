@@ -16,9 +16,9 @@ from coord.state.reads import Caller
 from coord.state.recent_changes import PackedBatch
 from coord.state.steps import ReadSteps
 from coord.state.tree import Tree
+from coord.wire.cache_resumption import MissedChanges
 from coord.wire.paths import ROOT
 from coord.wire.records import EventType, Perms
-from coord.wire.resumption import MissedChanges
 
 ACL_CHANGED: Final = EventType.DATA_WATCH_REMOVED
 """The type of a setACL in the history. No other change has it."""

@@ -23,6 +23,7 @@ from coord.client.protocol.calls import NO_PASSWORD, Call
 from coord.client.protocol.lease import SessionLease
 from coord.client.protocol.missing_operations import MissingOperations, newer_operation
 from coord.limits import FRAME_BYTES_MAX
+from coord.wire.cache_resumption import plain_add_watch_length
 from coord.wire.handshake import COORD_PROTOCOL_VERSION, zookeeper_password
 from coord.wire.jute import INT
 from coord.wire.records import (
@@ -33,7 +34,6 @@ from coord.wire.records import (
     Op,
     is_from_coord,
 )
-from coord.wire.resumption import plain_add_watch_length
 
 FAILED_TRIALS_MAX: Final = 2
 """A single failure may be a coincidence, but each one can cost a session."""

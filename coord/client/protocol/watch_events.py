@@ -6,9 +6,9 @@ from typing import Final
 
 from coord.client.protocol.calls import WatchFired
 from coord.client.protocol.watch_table import WatchEvent, WatchReceiver, WatchTable
+from coord.wire.cache_resumption import NOTICE, Position
 from coord.wire.fast_client import read_event, suffix_of_event
 from coord.wire.records import REPLY_HEADER_BYTES, EventType
-from coord.wire.resumption import NOTICE, Position
 
 _DELETED: Final = int(EventType.DELETED)
 _EVENT_TYPES: Final = {int(event_type): event_type for event_type in EventType}

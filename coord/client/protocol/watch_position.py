@@ -6,9 +6,9 @@ gap with the reply. docs/design/resuming_caches.md has the rules.
 
 from __future__ import annotations
 
+from coord.wire.cache_resumption import FIRST_REQUEST, REREADING, MissedChanges, Position
 from coord.wire.jute import Reader
 from coord.wire.records import REPLY_HEADER_BYTES, ErrorReply
-from coord.wire.resumption import FIRST_REQUEST, REREADING, MissedChanges, Position
 
 
 class WatchPosition:

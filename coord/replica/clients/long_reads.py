@@ -11,8 +11,8 @@ from typing import Any, Final, Protocol
 
 from coord.errors import ErrorCode, ProtocolError
 from coord.limits import CHEAP_COST_MAX, REPLY_BYTES_MAX, REPLY_BYTES_PER_COST, REQUEST_BYTES_PER_COST
+from coord.replica.clients.cache_resumption import has_position, may_need_long_scan, resume_watch
 from coord.replica.clients.context import ConnectionContext
-from coord.replica.clients.resumption import has_position, may_need_long_scan, resume_watch
 from coord.replica.clients.watch_events import NO_ZXID, pack_event
 from coord.state.reads import LONG_READS, Caller, set_watches
 from coord.state.refused import Refused, ReplyTooLarge

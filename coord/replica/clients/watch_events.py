@@ -12,8 +12,8 @@ from coord.state.reads import ends_of_siblings
 from coord.state.tree import Tree
 from coord.state.watches import Watches
 from coord.state.writes import Change
+from coord.wire.cache_resumption import NOTICE
 from coord.wire.records import EventType, KeeperState, Xid
-from coord.wire.resumption import NOTICE
 
 _HEAD: Final = Struct(">iiqiiii")
 """The frame's length, a `ReplyHeader`, and a `WatcherEvent` up to the length of its path."""

@@ -14,6 +14,7 @@ from coord.operating.monitoring.server_view import ServerView
 from coord.replica.clients.session_tracker import is_read_only, new_read_only_id, new_session_id
 from coord.replica.interfaces import ConnectionPhase
 from coord.state.machine import Machine
+from coord.wire.cache_resumption import Position
 from coord.wire.log_entry import Batch
 from coord.wire.peer_messages import Append, Commit, Install, NewEpoch, NewLeader, Proposal
 from coord.wire.records import (
@@ -39,7 +40,6 @@ from coord.wire.records import (
     Xid,
     encode_multi,
 )
-from coord.wire.resumption import Position
 from coord.zab.history import epoch_of
 from coord.zab.interfaces import Link
 from tests.unit.replica.member import FakeClient, Member

@@ -8,6 +8,7 @@ import pytest
 
 from coord.errors import ErrorCode
 from coord.state.acl import OPEN_UNSAFE
+from coord.wire.cache_resumption import FIRST_REQUEST, NOTICE, MissedChanges, Position
 from coord.wire.jute import Reader
 from coord.wire.records import (
     ACL,
@@ -23,7 +24,6 @@ from coord.wire.records import (
     SetDataRequest,
     encode_multi,
 )
-from coord.wire.resumption import FIRST_REQUEST, NOTICE, MissedChanges, Position
 from tests.unit.replica.member import Member
 
 CHEAPER = "that is cheaper than finding the changes"

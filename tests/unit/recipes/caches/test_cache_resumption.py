@@ -16,8 +16,8 @@ from coord.client.protocol.watch_position import WatchPosition
 from coord.state.acl import AccessList
 from coord.state.recent_changes import RecentChanges
 from coord.testing import embedded_ensemble, embedded_server
+from coord.wire.cache_resumption import REREADING, MissedChanges, Position
 from coord.wire.records import REPLY_HEADER_BYTES, Op
-from coord.wire.resumption import REREADING, MissedChanges, Position
 from recipes import Added, Cache, Removed, Topics, Updated
 from tests.support.proxy import open_proxy
 from tests.support.waiting import time_limit, until

@@ -18,9 +18,7 @@ from coord.state.reads import READS, Caller
 from coord.state.refused import Refused
 from coord.state.steps import ReadSteps
 from coord.state.tree import Tree
-from coord.wire.log_entry import Identities
-from coord.wire.records import AddWatchMode, AddWatchRequest, Op, PathRequest
-from coord.wire.resumption import (
+from coord.wire.cache_resumption import (
     FIRST_REQUEST,
     NOTICE,
     REREADING,
@@ -28,6 +26,8 @@ from coord.wire.resumption import (
     Position,
     plain_add_watch_length,
 )
+from coord.wire.log_entry import Identities
+from coord.wire.records import AddWatchMode, AddWatchRequest, Op, PathRequest
 from coord.zab.history import epoch_of
 
 SILENT_OPS: Final = frozenset(map(int, (Op.SET_ACL, Op.LAST_CHANGES)))

@@ -12,8 +12,16 @@ unexport PYTHONDONTWRITEBYTECODE
 	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
 .DEFAULT_GOAL := help
 
+DESCRIBED := grep -E '^[a-z-]+:.*\#\#' $(MAKEFILE_LIST)
+COMMON := '^(demo|quick|test|test-all|format|docs):'
+AS_TABLE := sed -E 's/:[^\#]*\#\# /|/' | awk -F'|' '{ printf "  %-18s%s\n", $$1, $$2 }'
+
 help:  ## list the targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /|/' | awk -F'|' '{ printf "%-18s%s\n", $$1, $$2 }'
+	@echo "Common targets:"
+	@$(DESCRIBED) | grep -E $(COMMON) | $(AS_TABLE)
+	@echo
+	@echo "Other targets:"
+	@$(DESCRIBED) | grep -Ev $(COMMON) | $(AS_TABLE)
 
 # Identifies an interpreter. The result is empty if the interpreter is missing or older than 3.11.
 identify = $(shell $(1) -c 'import sys; sys.version_info >= (3, 11) and print(sys.base_prefix, sys.version_info[:2])' 2>/dev/null)

@@ -41,9 +41,13 @@ jobs:
   # The Java tests are written for Debian 12's ZooKeeper and Curator. The container also runs the tests that
   # need root and namespaces.
   debian:
-    name: .ci/run, Debian 12
+    name: make ${{ matrix.target }}, Debian 12
     runs-on: ubuntu-latest
     timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test, test-slow, test-docs, test-console, test-java]
     container:
       image: debian:12
       options: --init --privileged
@@ -52,11 +56,11 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - run: .ci/install
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.target }}
       - uses: actions/upload-artifact@v6
         if: always()
         with:
-          name: results-debian
+          name: results-debian-${{ matrix.target }}
           path: build/*.xml
 
   macos:

@@ -95,6 +95,20 @@ def test_the_demo_does_not_install_the_test_tools(project):
     assert "[dev]" not in steps
 
 
+def test_the_help_lists_each_target_once_and_the_common_ones_first(project):
+    sections = make(project, "help").stdout.split("\n\n")
+    common, others = (re.findall(r"^  ([a-z-]+) +\S", section, re.MULTILINE) for section in sections)
+    assert common == ["demo", "quick", "test", "test-all", "docs", "format"]
+    described = re.findall(r"^([a-z-]+):.*##", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    assert sorted(common + others) == sorted(described)
+
+
+def test_the_workflow_has_a_job_for_each_target_of_the_ci_script():
+    targets = re.findall(r"^run ([\w-]+)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    workflow = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())
+    assert workflow["jobs"]["debian"]["strategy"]["matrix"]["target"] == targets
+
+
 def test_the_nightly_workflow_has_a_job_for_each_nightly_target():
     makefile = (ROOT / "Makefile").read_text().replace("\\\n", "")
     targets = re.search(r"--keep-going (test-nightly .*)", makefile)[1].split()

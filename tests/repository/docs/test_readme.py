@@ -33,23 +33,21 @@ def test_its_commands_are_found() -> None:
     assert re.findall(r"\bmake \w+|\.venv", section) == []
 
 
-def test_its_figures_are_the_measured_ones() -> None:
-    section = TEXT.partition("## Performance")[2].partition("\n| [Locks per second]")[0]
-    figures = re.findall(r"(?<=\| )\d[^|]*(?= \|)", section)  # every cell that starts with a digit
-    measured = (ROOT / "docs/explanation/performance.md").read_text(encoding="utf-8")
-    assert figures
-    for figure in figures:
-        whole_number = rf"(?<![\d,.]){re.escape(figure)}(?![,.]?\d)"
-        assert re.search(whole_number, measured), f"{figure} is not on the performance page"
+def figures_of(row: str) -> list[float]:
+    """Return the number with which each of a table row's first two values begins."""
+    numbers = re.findall(r"(?<= \| )[\d,.]+", row)
+    return [float(number.replace(",", "")) for number in numbers[:2]]
 
 
-def test_its_lock_figures_are_the_measured_ones() -> None:
-    measured = (ROOT / "docs/explanation/performance.md").read_text(encoding="utf-8")
-    rows = re.findall(
-        r"^\| (?:one path|new paths|8 contenders) \| (\S+) \| (\S+) \|$", measured, re.MULTILINE
-    )
-    assert len(rows) == 3
-    assert re.findall(r"(\S+) \| (\S+) \|\n", TEXT.partition("| [Locks per second]")[2]) == rows
+def test_its_figures_are_the_measured_ones_with_two_digits() -> None:
+    titles = ["writes 1x1", "writes 50x1", "writes 50x20", "reads 50x20"]
+    titles += ["Three members: failover time, median (worst)", "Three members: memory"]
+    titles += ["one path", "new paths", "8 contenders"]
+    page = (ROOT / "docs/explanation/performance.md").read_text(encoding="utf-8").splitlines()
+    measured = [figures_of(next(row for row in page if row.startswith(f"| {title} |"))) for title in titles]
+    rounded = [[float(f"{figure:.2g}") for figure in row] for row in measured]
+    rows = re.findall(r"^\| .* \| \d.*$", TEXT.partition("## Performance")[2], re.MULTILINE)
+    assert [figures_of(row) for row in rows] == rounded
 
 
 def test_the_help_opens_with_its_description() -> None:

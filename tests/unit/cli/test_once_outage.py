@@ -51,7 +51,6 @@ async def wait_during_an_outage() -> float:
     return waited.total_seconds()
 
 
-@pytest.mark.slow
 def test_it_gives_up_at_the_next_scheduled_time() -> None:
     waited = trio.run(wait_during_an_outage, clock=trio.testing.MockClock(autojump_threshold=0))
     assert 10 < waited < 60

@@ -16,8 +16,6 @@ from coord.wire.records import ACK_PROBE_PATH, EventType
 from recipes import Lock
 from tests.unit.client.scripted import client_of, open_scripted
 
-pytestmark = pytest.mark.slow
-
 TIMEOUT = 10.0
 PHASES = [step * TIMEOUT / 100 for step in range(150)]
 
@@ -46,6 +44,7 @@ async def open_without_probe(address):
     return WithoutProbe(await open_stream(address))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_free", [True, False], ids=["a free lock", "a handover"])
 async def test_a_lock_is_granted_at_once_at_every_phase_of_the_ping_cycle(is_free, autojump_clock):
     delays = {}
@@ -120,6 +119,7 @@ def test_no_traffic_before_a_confirmation_delays_it(timeout, latency, steps):
     assert delay <= 6 * latency + 1e-6, "at most a ping and two checks are ahead"
 
 
+@pytest.mark.slow
 def test_with_a_short_timeout_a_failed_check_is_repeated_as_soon_as_it_can_succeed():
     """The slack for late timers is an eighth of this timeout, so a check can come too early."""
     timeout = 0.4

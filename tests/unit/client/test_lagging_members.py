@@ -83,7 +83,7 @@ async def after_getting_the_session_back(zk, writer, server):
     return await zk.get("/a")
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("role", ["follower", "observer"])
 @pytest.mark.parametrize(
     "read", [after_an_event, after_detach, with_an_earlier_handle, after_getting_the_session_back]

@@ -14,8 +14,6 @@ import coord
 from coord.testing import EmbeddedEnsemble, embedded_ensemble, embedded_server
 from tests.support.waiting import time_limit, until
 
-pytestmark = pytest.mark.slow
-
 CONFIG = "/zookeeper/config"
 SUPER = ("digest", "super:secret")
 DIGEST = f"super:{base64.b64encode(hashlib.sha1(SUPER[1].encode()).digest()).decode()}"
@@ -43,6 +41,7 @@ async def ensemble_of_three() -> AsyncIterator[tuple[EmbeddedEnsemble, coord.Cli
             yield ensemble, zk
 
 
+@pytest.mark.slow
 async def test_members_leave_join_and_are_replaced() -> None:
     async with ensemble_of_three() as (_, zk):
         first, _ = await zk.get(CONFIG, linearizable=True)
@@ -66,6 +65,7 @@ async def test_members_leave_join_and_are_replaced() -> None:
         assert ids(others) == [2, 3]
 
 
+@pytest.mark.slow
 async def test_what_is_refused_changes_nothing() -> None:
     async with ensemble_of_three() as (ensemble, zk):
         before, stat = await zk.get(CONFIG, linearizable=True)

@@ -15,8 +15,6 @@ from recipes import Lock
 from tests.support.waiting import until
 from tests.unit.client.test_prefer import Disconnects, open_scene
 
-pytestmark = pytest.mark.slow
-
 USERS = SaslSettings(users={"bob": "secret"})
 SASL = {"sasl": ("bob", "secret")}
 DIGEST = {"auth": [("digest", "bob:secret")]}
@@ -43,6 +41,7 @@ def warnings_in(caplog):
     return [record.getMessage() for record in records if record.levelno >= logging.WARNING]
 
 
+@pytest.mark.slow
 @refusals
 async def test_a_refused_move_returns_and_backs_off(options, mistake, caplog):
     observer = Disconnects()
@@ -82,6 +81,7 @@ async def test_a_failover_avoids_a_server_that_has_refused_a_move(caplog):
             assert zk.session.id == session_id
 
 
+@pytest.mark.slow
 @refusals
 async def test_closing_during_a_refused_move_closes_the_session(options, mistake):
     observer = Disconnects()
@@ -93,6 +93,7 @@ async def test_closing_during_a_refused_move_closes_the_session(options, mistake
         assert session_id not in scene.ensemble.sessions()
 
 
+@pytest.mark.slow
 @refusals
 async def test_a_refusal_after_a_move_ends_the_client_and_names_the_cause(options, mistake):
     async with open_scene(sasl=USERS) as scene, scene.displaced(**options) as zk:
@@ -114,6 +115,7 @@ async def test_a_refusal_after_a_move_ends_the_client_and_names_the_cause(option
             await zk.exists("/a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [SASL, DIGEST])
 async def test_a_move_keeps_identities_and_delivers_missed_events(options):
     observer = Disconnects()
@@ -135,6 +137,7 @@ async def test_a_move_keeps_identities_and_delivers_missed_events(options):
         assert await zk.who_am_i() == identities
 
 
+@pytest.mark.slow
 async def test_a_move_is_not_logged_as_a_lost_connection(caplog):
     caplog.set_level(logging.INFO, "coord.client")
     async with open_scene() as scene, scene.displaced() as zk:

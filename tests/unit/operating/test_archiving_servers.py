@@ -20,7 +20,7 @@ from tests.support.archives import unpack
 from tests.support.waiting import until
 
 # The child processes that archive have the lowest priority, so they take long on a busy machine.
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture(autouse=True)
@@ -59,6 +59,7 @@ def restored_names(archive: Path) -> set[str]:
     return {path[1:] for path in machine.tree.nodes if path != "/" and not path.startswith("/zookeeper")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 3])
 async def test_a_copy_that_ran_without_the_archive_is_kept_apart(tmp_path: Path, size: int) -> None:
     original = tmp_path / "original"
@@ -76,10 +77,16 @@ async def test_a_copy_that_ran_without_the_archive_is_kept_apart(tmp_path: Path,
         assert restored_names(directory) == {"before", "production"}
 
 
+async def test_a_server_without_an_archive_records_no_lineage(tmp_path: Path) -> None:
+    await serve(tmp_path, None, "first")
+    assert (tmp_path / "coord").is_dir()
+    assert not (tmp_path / "coord/lineage").exists()
+
+
+@pytest.mark.slow
 async def test_an_archive_that_is_switched_on_and_off_keeps_one_history(tmp_path: Path) -> None:
     data, archive = tmp_path / "data", tmp_path / "archive"
     await serve(data, None, "first")
-    assert not (data / "coord/lineage").exists()
     await serve(data, archive, "second")
     await serve(data, None, "third")
     await serve(data, archive, "fourth")
@@ -92,6 +99,7 @@ def zoo_cfg(data: Path) -> str:
     return str(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("origin", ["restore", "salvage", "migrate", "archive switched off"])
 def test_the_first_write_after_a_gap_can_be_restored(tmp_path: Path, origin: str) -> None:
     old = tmp_path / "old"
@@ -121,6 +129,7 @@ def test_the_first_write_after_a_gap_can_be_restored(tmp_path: Path, origin: str
     assert "/first" not in before
 
 
+@pytest.mark.slow
 async def test_an_upgraded_server_continues_its_archive(tmp_path: Path) -> None:
     sample = unpack(RECORDS / "88c37f84.tar.xz", tmp_path) / "archived/standalone"
     for name in ("upgraded", "restarted"):

@@ -41,6 +41,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeVarTuple
 
+import pytest
 import trio
 import trio.testing
 from hypothesis import HealthCheck, given, settings
@@ -243,28 +244,35 @@ async def open_world(members: int) -> AsyncIterator[World]:
 
 def stateful(
     *actions: str, members: int = 3, steps: int = 30, examples: int = 20
-) -> Callable[[Callable[[World, list[Step]], Awaitable[None]]], Callable[[], None]]:
+) -> Callable[[Callable[[World, list[Step]], Awaitable[None]]], Callable[[int], None]]:
     """Make a test of ``fn(world, steps)``: `examples` histories of up to `steps` steps each.
 
-    ``make quick`` plays a tenth of that number, and the nightly run 20 times as many."""
+    That case is slow, and the nightly run plays 20 times as many. A second case, with two histories, is fast.
+    """
     step = st.builds(Step, st.sampled_from(actions), st.integers(0, members - 1), st.integers(0, 7))
+    full_count = extent(examples) if QUICK or NIGHTLY else examples
+    counts = [pytest.param(2, id="brief"), pytest.param(full_count, id="full", marks=pytest.mark.slow)]
 
-    def decorate(fn: Callable[[World, list[Step]], Awaitable[None]]) -> Callable[[], None]:
-        @settings(
-            max_examples=extent(examples) if QUICK or NIGHTLY else examples,
-            suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
-        )
-        # (Without a minimum, hypothesis draws five steps on average, too few for interesting faults.)
-        @given(steps=st.lists(step, min_size=min(10, steps), max_size=steps))
-        def test(steps: list[Step]) -> None:
-            async def play() -> None:
-                async with open_world(members) as world:
-                    await fn(world, steps)
+    def decorate(fn: Callable[[World, list[Step]], Awaitable[None]]) -> Callable[[int], None]:
+        @pytest.mark.parametrize("count", counts)
+        def play_histories(count: int) -> None:
+            @settings(
+                max_examples=count, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
+            )
+            # (Without a minimum, hypothesis draws five steps on average, too few for interesting faults.)
+            @given(steps=st.lists(step, min_size=min(10, steps), max_size=steps))
+            def test(steps: list[Step]) -> None:
+                async def play() -> None:
+                    async with open_world(members) as world:
+                        await fn(world, steps)
 
-            trio.run(play, clock=trio.testing.MockClock(autojump_threshold=0), strict_exception_groups=True)
+                clock = trio.testing.MockClock(autojump_threshold=0)
+                trio.run(play, clock=clock, strict_exception_groups=True)
 
-        test.__name__ = fn.__name__
-        test.__doc__ = fn.__doc__
-        return test
+            test()
+
+        play_histories.__name__ = fn.__name__
+        play_histories.__doc__ = fn.__doc__
+        return play_histories
 
     return decorate

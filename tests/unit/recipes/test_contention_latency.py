@@ -115,7 +115,6 @@ async def create(zk, _version):
 
 @pytest.mark.parametrize("loop", [with_retry, with_idempotent])
 class TestOwnLoops:
-    @pytest.mark.slow
     async def test_lost_races_cause_only_short_pauses(self, loop):
         pauses = await pauses_of(loop, compare_and_set, changed=PATH, changes=RACES)
         assert len(pauses) > RACES

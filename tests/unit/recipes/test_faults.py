@@ -82,13 +82,11 @@ async def test_a_cancelled_acquire_leaves_nothing(autojump_clock: MockClock) -> 
         assert await cancel_everywhere(attempt, nothing_stays) > 5
 
 
-@pytest.mark.slow
 @stateful("enter", "leave", *FAULTS, members=3)
 async def test_the_lock_has_one_holder_whatever_happens(world: World, steps: list[Step]) -> None:
     await contend_at_random(world, steps, overlapping=False)
 
 
-@pytest.mark.slow
 @stateful("enter", "leave", EXPIRE, *FAULTS, members=3)
 async def test_late_writes_lose_no_update(world: World, steps: list[Step]) -> None:
     await contend_at_random(world, steps, overlapping=True)

@@ -12,7 +12,7 @@ import recipes
 from coord.errors import ErrorCode
 from coord.testing import embedded_server
 from coord.wire.records import Op
-from tests.conformance.adapters import ADAPTERS
+from tests.conformance.adapters import ADAPTERS, Lock
 from tests.support.brief_actor import BriefActor
 from tests.support.faulty_relay import Relay, open_relay
 
@@ -90,6 +90,10 @@ async def spinning_faults(adapter, faults_of):
             for fault in faults_of(op)
             if (await run_recipe(server, adapter, f"/{op}{fault}/recipe", op, fault)).has_spun
         ]
+
+
+async def test_a_lock_does_not_spin_on_lost_connections():
+    assert await spinning_faults(Lock, lambda op: (CLOSED,)) == []
 
 
 @pytest.mark.nightly

@@ -19,8 +19,6 @@ from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit, until
 from tests.unit.recipes.contenders import until_waiting
 
-pytestmark = pytest.mark.slow
-
 PATH = "/line"
 WAITERS, CLIENTS = 500 if NIGHTLY else 200, 5
 IDLE_LISTS = 5
@@ -90,6 +88,7 @@ async def join_queue(
         nursery.start_soon(contend, everybody.clients[index % CLIENTS])
 
 
+@pytest.mark.slow
 async def test_pitfall_9_releasing_a_lock_wakes_one_of_many(hosts: str, zk: Client) -> None:
     turns = Turns()
 
@@ -111,6 +110,7 @@ async def test_pitfall_9_releasing_a_lock_wakes_one_of_many(hosts: str, zk: Clie
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_pitfall_28_releasing_a_permit_wakes_one_of_many(hosts: str, zk: Client) -> None:
     turns = Turns()
 
@@ -138,6 +138,7 @@ async def test_pitfall_28_releasing_a_permit_wakes_one_of_many(hosts: str, zk: C
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_pitfall_9_a_writer_that_leaves_wakes_only_the_readers_behind_it(
     hosts: str, zk: Client
 ) -> None:
@@ -198,6 +199,7 @@ async def until_idle(zk: Client, everybody: Crowd, consumers: int) -> None:
         await everybody.settle()
 
 
+@pytest.mark.slow
 async def test_an_item_wakes_a_few_of_many_consumers(hosts: str, zk: Client) -> None:
     turns = Turns()
 
@@ -253,6 +255,7 @@ async def test_a_process_that_hangs_does_not_keep_items_from_others(hosts: str, 
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_callers_that_share_a_client_take_turns(hosts: str, zk: Client) -> None:
     await Counter(zk, PATH).set(0)
 
@@ -267,6 +270,7 @@ async def test_callers_that_share_a_client_take_turns(hosts: str, zk: Client) ->
     assert await Counter(zk, PATH).value(linearizable=True) == WAITERS
 
 
+@pytest.mark.slow
 async def test_only_the_last_member_opens_a_double_barrier(hosts: str, zk: Client) -> None:
     turns = Turns()
 
@@ -283,6 +287,7 @@ async def test_only_the_last_member_opens_a_double_barrier(hosts: str, zk: Clien
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_step_of_a_cyclic_barrier_sends_a_few_events_to_each_member(hosts: str) -> None:
     entered = Turns()
     passed = Turns()

@@ -353,7 +353,6 @@ def play(seeds: Iterable[int], timeout_ms: int) -> None:
             assert left <= 0, f"seed {seed}: its client counts on it for {left:.1f} s more"
 
 
-@pytest.mark.slow
 def test_a_session_lasts_as_long_as_its_client_may_rely_on_it() -> None:
     """In each of these runs it did not, when one of the rules was left out of the code."""
     play((7, 40, 103, 136, 138, 198, 219, 317, 321, 602), 10_000)

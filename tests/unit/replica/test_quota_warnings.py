@@ -10,7 +10,6 @@ from coord.state.node import Node
 from coord.state.quotas import Quota
 
 
-@pytest.mark.slow
 def test_many_quotas_are_checked_over_several_ticks(caplog: pytest.LogCaptureFixture) -> None:
     limits = Node(b"count=1,bytes=-1", AccessLists().intern(OPEN_UNSAFE), 0, 0, 0)
     quotas = {f"/{index}": Quota(limits, znodes=2, size=0) for index in range(2 * QUOTAS_PER_TICK_MAX + 1)}

@@ -22,8 +22,6 @@ from coord.storage import metadata_files
 from tests.support.servers import HOST, free_ports
 from tests.support.waiting import WAIT_SECONDS, until
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def configs(tmp_path: Path) -> dict[int, Config]:
@@ -87,6 +85,7 @@ async def test_a_member_refuses_a_leader_that_lacks_its_write(configs, tmp_path,
     assert "/lost" in salvage.read_disk(configs[3]).machine.tree.nodes
 
 
+@pytest.mark.slow
 async def test_the_file_initialize_lets_a_member_discard_its_writes(configs, tmp_path, caplog):
     caplog.set_level("INFO", "coord.server")
     await roll_back(configs, tmp_path)
@@ -99,6 +98,7 @@ async def test_the_file_initialize_lets_a_member_discard_its_writes(configs, tmp
     assert "truncating log entries" in caplog.text
 
 
+@pytest.mark.slow
 async def test_the_evidence_is_saved_while_the_server_runs(configs):
     async with running(configs, 1, 2, 3) as servers:
         await create(servers, "/a")

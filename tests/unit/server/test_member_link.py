@@ -6,7 +6,6 @@ import socket
 from functools import partial
 from pathlib import Path
 
-import pytest
 import trio
 
 from coord.security.tls_context import create_client_context, create_server_context
@@ -32,7 +31,6 @@ def shaken(directory: Path) -> tuple[TlsLayer, TlsLayer]:
     return here, there
 
 
-@pytest.mark.slow
 async def test_messages_of_any_size_pass_through_small_socket_buffers(tmp_path: Path) -> None:
     sizes = [1, 16_384, 16_385, 3_000_000, 7, 500_000]
     ends, sockets, heard = shaken(tmp_path), socket.socketpair(), ([], [])

@@ -21,10 +21,9 @@ from coord.zab.timing import Timing
 from tests.support.servers import free_ports
 from tests.unit.server.members import TICK_SECONDS, configs_of, running_ensemble
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address"),
-]
+pytestmark = pytest.mark.skipif(
+    sys.platform != "linux", reason="elsewhere, the loopback interface has one address"
+)
 
 OBSERVER = 4
 TIMEOUT_SECONDS = Timing().handshake_timeout * TICK_SECONDS
@@ -112,22 +111,26 @@ async def masters(autojump_clock, nursery):
         yield Masters(ensemble, nursery, leader.my_id, dialed_port=dialed_port, real_port=real_port)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", [silent, silent_after_the_handshake, closes_without_an_answer])
 async def test_a_follower_that_does_not_answer_gets_one_attempt(masters, fault):
     assert await masters.join(fault, masters.working) == masters.second
     assert masters.attempts == [masters.first, masters.second]
 
 
+@pytest.mark.slow
 async def test_a_follower_that_is_not_established_gets_several_attempts(masters):
     assert await masters.join(not_established, masters.working) == masters.second
     assert masters.attempts == [masters.first] * ATTEMPTS_PER_FOLLOWER + [masters.second]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [silent, not_established, closes_without_an_answer])
 async def test_a_follower_on_a_slow_link_gets_the_whole_timeout(masters, fault):
     assert await masters.join(fault, masters.slow) == masters.second
 
 
+@pytest.mark.slow
 async def test_the_leader_serves_an_observer_that_no_follower_answers(masters):
     assert await masters.join(silent, silent) == masters.leader
     assert len(masters.attempts) == ATTEMPTS_BEFORE_LEADER - 1

@@ -26,8 +26,6 @@ from coord.storage.segments import PREALLOCATE_BYTES
 from tests.support.servers import HOST, free_port, free_ports
 from tests.support.waiting import WAIT_SECONDS, until
 
-pytestmark = pytest.mark.slow
-
 
 def member(directory: Path) -> Config:
     """One of two voters, whose vote alone decides, so it needs no other process here."""
@@ -59,6 +57,7 @@ async def write_forever(zk: coord.Client) -> None:
         await zk.set("/a", bytes(50_000))
 
 
+@pytest.mark.slow
 async def test_a_member_returns_when_its_disk_works_again(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -86,6 +85,7 @@ async def test_a_member_returns_when_its_disk_works_again(
     gc.unfreeze()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "reason", [RestartRequired("it was put back"), StorageDamaged(Path("log"), 0, "rot")]
 )
@@ -108,6 +108,7 @@ async def test_a_member_that_only_needs_a_restart_restarts_at_once(
     gc.unfreeze()
 
 
+@pytest.mark.slow
 async def test_a_member_waits_for_a_disk_that_was_unmounted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
 from coord.errors import ErrorCode
 from coord.state.machine import Machine
@@ -229,3 +229,7 @@ class MachineModel(RuleBasedStateMachine):
 
 MachineModel.TestCase.settings = settings(max_examples=extent(120), stateful_step_count=50)
 TestMachineModel = pytest.mark.slow(MachineModel.TestCase)
+
+
+def test_a_few_histories_match_the_model():
+    run_state_machine_as_test(MachineModel, settings=settings(max_examples=3, stateful_step_count=30))

@@ -28,7 +28,6 @@ def read(chunks: list[bytes]) -> SnapshotScanner:
     return reader
 
 
-@pytest.mark.slow
 def test_the_scanner_counts_znodes_and_checks_the_digest() -> None:
     machine = a_machine()
     chunks = list(machine.snapshot())

@@ -231,5 +231,5 @@ _SETTINGS = settings(
 )
 TestDiskLog = pytest.mark.slow(DiskLogModel.TestCase)
 TestDiskLog.settings = _SETTINGS
-TestMemoryLog = pytest.mark.slow(MemoryLogModel.TestCase)
+TestMemoryLog = MemoryLogModel.TestCase
 TestMemoryLog.settings = _SETTINGS

@@ -86,7 +86,6 @@ async def test_a_rolling_restart_delays_no_write_for_long(
     assert clients.longest < MOMENT_SECONDS
 
 
-@pytest.mark.slow
 async def test_a_killed_leader_is_replaced_at_once(
     autojump_clock: MockClock, ensemble: EmbeddedEnsemble
 ) -> None:

@@ -8,15 +8,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-import pytest
 import trio
 
 import coord
 from coord import EventType, WatchEvent
 from recipes import BarrierLost, DoubleBarrier
 from tests.unit.recipes.faults import EXPIRE, FAULTS, Member, Step, World, stateful
-
-pytestmark = pytest.mark.slow
 
 PATH = "/phase"
 READY = PATH + "/ready"

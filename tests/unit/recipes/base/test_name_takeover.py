@@ -68,7 +68,7 @@ async def change_leader(ensemble):
     await ensemble.wait_leader()
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("claim", CLAIMS.values(), ids=CLAIMS)
 async def test_a_successor_waits_through_restarts_of_the_server(autojump_clock, claim):
     async with embedded_server(tick_time=TICK_SECONDS) as server:

@@ -200,7 +200,6 @@ async def test_a_refused_configuration_is_read_only_once_after_the_repair(zk, pr
         assert take_requests(proxy)[Op.GET_DATA] == 1
 
 
-@pytest.mark.slow
 async def test_the_checks_continue_after_the_oldest_block_and_the_session_have_ended(server, zk):
     async def watch_briefly(task_status):
         async with watch_config(zk, "/other", default=0):

@@ -59,7 +59,6 @@ async def change(zk: coord.Client, action: str, path: str, number: int) -> None:
         pass
 
 
-@pytest.mark.slow
 @stateful(
     "follow", "create", "create", "set", "delete", "replace", "burst", "look", *FAULTS, members=2, examples=16
 )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from coord import NoNode
@@ -10,7 +9,6 @@ from recipes import LiveConfig, watch_config
 from tests.unit.recipes.faults import FAULTS, Step, World, stateful
 
 
-@pytest.mark.slow
 @stateful("set", "spoil", "delete", *FAULTS, members=1, examples=14)
 async def test_in_the_end_it_has_the_latest_valid_value(world: World, steps: list[Step]) -> None:
     configs: dict[int, LiveConfig[int]] = {}

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from coord.wire.records import Op
 from recipes import Counter, OutcomeUnknown
 from tests.unit.recipes.faults import EXPIRE, FAULTS, LOSABLE, Member, Step, World, stateful
@@ -13,7 +11,6 @@ BASE = 64
 """Each addition has its own digit, so the number shows how often each was made."""
 
 
-@pytest.mark.slow
 @stateful("add", "add", "add", "insist", EXPIRE, *FAULTS, examples=14)
 async def test_the_value_is_the_sum_of_the_additions(world: World, steps: list[Step]) -> None:
     least: list[int] = []

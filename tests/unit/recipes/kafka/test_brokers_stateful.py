@@ -239,7 +239,6 @@ async def everything_is_as_it_should_be(cluster: Cluster) -> None:
 ACTIONS = ("create", "delete", "move", "cancel_moves", "elect", "leave", "boot", "boot")
 
 
-@pytest.mark.slow
 @stateful(*ACTIONS, *FAULTS, members=MEMBERS, steps=20, examples=14)
 async def test_the_cluster_recovers_from_any_faults(world: World, steps: list[Step]) -> None:
     cluster = await play(world, steps)

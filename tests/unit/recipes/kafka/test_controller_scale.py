@@ -117,7 +117,6 @@ async def test_a_broker_that_restarts_while_it_is_being_elected_does_not_lead(ho
             assert await until_led(topics, 3) == PartitionState(3, 1, 1, (3,))
 
 
-@pytest.mark.slow
 async def test_the_end_of_a_move_does_not_hide_a_restart(hosts: str, zk: Client) -> None:
     topics = Topics(zk)
     async with (

@@ -91,7 +91,7 @@ async def test_a_completed_copy_does_not_reread_the_states_of_idle_moves(hosts, 
         assert proxy.reply_bytes - bytes_before < completions * (2 * request.data_length + 5000)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["none", "connection", "session"])
 async def test_an_idle_move_counts_again_when_its_target_leaves_the_isr(hosts, zk, fault):
     async with brokers(zk, 1, 3):

@@ -62,7 +62,6 @@ async def move(topics, target):
     await topics.wait_for_moves(timeout=10)
 
 
-@pytest.mark.slow
 async def test_a_move_removes_only_its_partition_and_only_earlier_epochs(zk):
     async with controlled(zk) as topics, broker(zk, 2), cleaning(zk) as removals:
         topic_id = await create_orders(topics)

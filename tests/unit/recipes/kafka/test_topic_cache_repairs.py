@@ -26,7 +26,7 @@ from recipes import PartitionState, TopicPartition, TopicRecord, Topics, TopicsV
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("autojump_clock")]
+pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 RECORD = encode_topic(TopicRecord({0: (1,)}))
 STATE = encode_state(PartitionState(1, 0, 1, (1,)))
@@ -79,6 +79,7 @@ async def watched(chroot: str = "") -> AsyncIterator[Scene]:
                 yield Scene(server, admin, proxy, zk, views, await anext(views))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chroot", ["", "/app"])
 @pytest.mark.parametrize("seconds_until_repair", [0, 100])
 async def test_a_topic_appears_after_each_repair_of_an_acl(chroot: str, seconds_until_repair: int) -> None:
@@ -91,6 +92,7 @@ async def test_a_topic_appears_after_each_repair_of_an_acl(chroot: str, seconds_
         await scene.assert_only_pings()
 
 
+@pytest.mark.slow
 async def test_znodes_that_were_created_unreadable_are_not_polled() -> None:
     async with watched() as scene:
         await scene.admin.create(topic_path("private"), RECORD, acl=CREATOR_ACL)
@@ -101,6 +103,7 @@ async def test_znodes_that_were_created_unreadable_are_not_polled() -> None:
         await scene.assert_only_pings()
 
 
+@pytest.mark.slow
 async def test_a_cancelled_search_for_topics_delays_no_event_and_is_repeated() -> None:
     async with watched() as scene:
         held = scene.proxy.hold(Op.GET_CHILDREN)
@@ -118,6 +121,7 @@ async def test_a_cancelled_search_for_topics_delays_no_event_and_is_repeated() -
         await scene.follow_until(lambda view: "new" in view.topics)
 
 
+@pytest.mark.slow
 async def test_a_view_waits_after_it_has_reported_another_cluster() -> None:
     async with watched() as scene:
         await scene.admin.create("/cluster/id", b'{"version":"1","id":"first"}', make_parents=True)
@@ -137,6 +141,7 @@ async def test_a_topic_disappears_although_its_deletion_is_withheld() -> None:
         await scene.follow_until(lambda view: not view.topics)
 
 
+@pytest.mark.slow
 async def test_a_view_outlasts_an_unreadable_list_of_topics() -> None:
     async with watched() as scene:
         await scene.admin.set_acl(TOPICS, CREATOR_ACL)
@@ -147,6 +152,7 @@ async def test_a_view_outlasts_an_unreadable_list_of_topics() -> None:
         await scene.follow_until(lambda view: "new" in view.topics)
 
 
+@pytest.mark.slow
 async def test_a_busy_unreadable_znode_causes_no_rereads_and_hides_no_repair() -> None:
     async with watched() as scene:
         await scene.admin.create("/brokers/private", acl=CREATOR_ACL)
@@ -163,6 +169,7 @@ async def test_a_busy_unreadable_znode_causes_no_rereads_and_hides_no_repair() -
         await scene.follow_until(lambda view: "new" in view.topics)
 
 
+@pytest.mark.slow
 async def test_a_reconnect_still_finds_a_withheld_write() -> None:
     async with watched() as scene:
         await scene.admin.set_acl(state_path(*OLD), CREATOR_ACL)
@@ -173,6 +180,7 @@ async def test_a_reconnect_still_finds_a_withheld_write() -> None:
         await scene.follow_until(lambda view: view.states[OLD].leader_epoch == 7)
 
 
+@pytest.mark.slow
 async def test_a_view_becomes_current_although_the_check_of_the_cluster_id_is_cancelled() -> None:
     async with watched() as scene:
         held = scene.proxy.hold(Op.GET_DATA)
@@ -189,6 +197,7 @@ async def test_a_view_becomes_current_although_the_check_of_the_cluster_id_is_ca
         await scene.assert_only_pings()
 
 
+@pytest.mark.slow
 async def test_a_recreated_partition_is_not_damaged_until_it_is_deleted_again() -> None:
     async with watched() as scene:
         await scene.admin.delete_recursive(partition_path(*OLD))

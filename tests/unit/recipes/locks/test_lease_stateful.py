@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-import pytest
 import trio
 
 from recipes import Lease
@@ -19,7 +18,6 @@ def clock() -> datetime:
     return START + timedelta(seconds=trio.current_time())
 
 
-@pytest.mark.slow
 @stateful("take", "take", "release", EXPIRE, *FAULTS, examples=16)
 async def test_one_holder_at_a_time(world: World, steps: list[Step]) -> None:
     known: dict[int, datetime] = {}

@@ -12,8 +12,6 @@ from coord.wire.records import Op
 from recipes import CURATOR, Lease, ReadWriteLock, Semaphore
 from tests.support.faulty_relay import Relay, open_relay
 
-pytestmark = pytest.mark.slow
-
 PATH = "/path"
 SECONDS = 5
 TRIES_MAX = 60
@@ -66,6 +64,7 @@ async def read_twice(zk):
         await enter(lock.read)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("use", "op", "error"),
     [

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-import pytest
 import trio
 
 from coord import ConnectionLost, NoNode, SessionExpired
 from recipes import CURATOR, CURATOR_LATCH, KAZOO, Contender, Election, Grant, Layout, Lock, LockLost
 from tests.unit.recipes.faults import FAULTS, Member, Step, World, stateful
-
-pytestmark = pytest.mark.slow
 
 PATH, STORE = "/lock", "/store"
 

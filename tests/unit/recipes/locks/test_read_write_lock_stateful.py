@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from recipes import CURATOR, KAZOO, Grant, Layout, LockLost, ReadWriteLock
@@ -88,13 +87,11 @@ async def play(world: World, steps: list[Step], layout: Layout) -> None:
 ACTIONS = ("read", "read", "write", "downgrade", "leave", "leave")
 
 
-@pytest.mark.slow
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=14)
 async def test_random_histories_are_valid(world: World, steps: list[Step]) -> None:
     await play(world, steps, KAZOO)
 
 
-@pytest.mark.slow
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=8)
 async def test_read_write_locks_in_curators_layout(world: World, steps: list[Step]) -> None:
     await play(world, steps, CURATOR)

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field
 
-import pytest
 import trio
 
 import coord
@@ -97,13 +96,11 @@ async def play(world: World, steps: list[Step], *, overlapping: bool) -> None:
             assert grant is None or not history.done[name]
 
 
-@pytest.mark.slow
 @stateful("ask", "ask", "succeed", "fail", *FAULTS, members=4, steps=40)
 async def test_each_turn_is_done_once_whatever_happens(world: World, steps: list[Step]) -> None:
     await play(world, steps, overlapping=False)
 
 
-@pytest.mark.slow
 @stateful("ask", "ask", "succeed", "fail", EXPIRE, *FAULTS, members=4, steps=40)
 async def test_a_recorded_turn_is_not_repeated(world: World, steps: list[Step]) -> None:
     await play(world, steps, overlapping=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from coord import NoNode
@@ -28,7 +27,6 @@ class Run:
             await partitioner.run(floor.worker(self.name))
 
 
-@pytest.mark.slow
 @stateful("join", "join", "leave", *FAULTS, members=3)
 async def test_items_are_divided(world: World, steps: list[Step]) -> None:
     floor = Floor()  # it fails if two workers have the same item

@@ -144,7 +144,6 @@ async def test_every_item_has_an_owner_in_a_mixed_group(autojump_clock, caplog, 
         await floor.until(x=LETTERS)
 
 
-@pytest.mark.slow
 @stateful("join", "join", "leave", "set_items", "set_items", "compare", *FAULTS, steps=20, examples=10)
 async def test_the_allocation_matches_the_model(world: World, steps: list[Step]) -> None:
     floor = Floor()  # it fails if two workers have the same item

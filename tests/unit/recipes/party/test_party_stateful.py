@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-import pytest
 import trio
 
 from recipes import CURATOR, KAZOO, Layout, Membership, Party, PartyView
@@ -89,13 +88,11 @@ async def play(world: World, steps: list[Step], layout: Layout) -> None:
 ACTIONS = ("join", "join", "leave", "update", EXPIRE, *FAULTS)
 
 
-@pytest.mark.slow
 @stateful(*ACTIONS, members=3, examples=12)
 async def test_all_see_the_present_members(world: World, steps: list[Step]) -> None:
     await play(world, steps, KAZOO)
 
 
-@pytest.mark.slow
 @stateful(*ACTIONS, members=3, examples=12)
 async def test_all_see_the_present_members_with_fixed_names(world: World, steps: list[Step]) -> None:
     await play(world, steps, CURATOR)

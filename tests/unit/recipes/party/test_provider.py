@@ -235,7 +235,6 @@ class Model:
         return sorted(list(choices) * (12 // len(choices))) if choices else []
 
 
-@pytest.mark.slow
 @stateful(
     *("add_or_remove", "add_or_remove", "toggle", "report", "heal", "lose_read"),
     *("cut", "suspend", "resume", "pass", "pass", EXPIRE),

@@ -23,7 +23,6 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
-@pytest.mark.slow
 async def test_an_idle_run_sends_no_requests():
     async def work(item):
         queue.stop()

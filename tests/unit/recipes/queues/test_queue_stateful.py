@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-import pytest
 import trio
 
 import coord
@@ -183,13 +182,11 @@ ACTIONS = (
 )
 
 
-@pytest.mark.slow
 @stateful(*ACTIONS, examples=14)
 async def test_random_histories_are_valid_in_kazoos_layout(world: World, steps: list[Step]) -> None:
     await play(world, steps, History(KAZOO, overlapping=False))
 
 
-@pytest.mark.slow
 @stateful(*ACTIONS, EXPIRE, examples=12)
 async def test_curators_layout_and_sessions_closed_by_others(world: World, steps: list[Step]) -> None:
     await play(world, steps, History(CURATOR, overlapping=True))

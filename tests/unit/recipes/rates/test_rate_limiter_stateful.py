@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-import pytest
 import trio
 
 from coord import ConnectionLost
@@ -20,7 +19,6 @@ JUMPS = (3600, -3600, 5, -5, 1.5, -1.5, 86400, 1.9)
 ACTIONS = (*["acquire"] * 5, "try", "try", "time_out", "client_clock", "server_clock", EXPIRE, *FAULTS)
 
 
-@pytest.mark.slow
 @stateful(*ACTIONS, examples=12)
 async def test_no_period_has_more_permits_than_the_limit(world: World, steps: list[Step]) -> None:
     # The guarantee allows wrong clocks on either side, and on both with `monotonic_only`.

@@ -11,7 +11,6 @@ from coord.recipes.timetables.worker import time_of_day
 from tests.unit.recipes.timetables.test_timetable import timetable, working
 
 
-@pytest.mark.slow
 async def test_a_clock_that_is_ahead_by_several_intervals_starts_no_run_early(zk):
     delays = []
 

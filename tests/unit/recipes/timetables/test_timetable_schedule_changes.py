@@ -17,8 +17,6 @@ from coord.testing import embedded_server
 from tests.support.proxy import open_proxy
 from tests.unit.recipes.timetables.test_timetable import PATH, Log, timetable, working
 
-pytestmark = pytest.mark.slow
-
 
 class Deployment:
     """Creates the workers of a daily job. All times are in minutes since the start of the test."""
@@ -62,6 +60,7 @@ async def job(autojump_clock: trio.abc.Clock) -> AsyncIterator[Deployment]:
         yield Deployment(zk)
 
 
+@pytest.mark.slow
 async def test_the_next_run_is_that_of_the_new_schedule(job: Deployment) -> None:
     await job.serve(job.worker(5, 10), until=6)
     await job.serve(job.worker(30), until=7)  # like `coord once`, this worker does not stay
@@ -69,6 +68,7 @@ async def test_the_next_run_is_that_of_the_new_schedule(job: Deployment) -> None
     assert await job.next_due() == 30
 
 
+@pytest.mark.slow
 async def test_the_next_run_after_a_rolling_deployment(job: Deployment) -> None:
     """The old schedule has the last run, although the new schedule was introduced before it."""
     async with working(job.worker(30)):
@@ -80,6 +80,7 @@ async def test_the_next_run_after_a_rolling_deployment(job: Deployment) -> None:
     assert await job.next_due() == 30, "the job has no worker, so it is overdue"
 
 
+@pytest.mark.slow
 async def test_an_old_schedule_does_not_hide_that_the_job_has_no_worker(job: Deployment) -> None:
     await job.serve(job.worker(600), until=1)
     await job.serve(job.worker(5, 10), until=6)
@@ -95,6 +96,7 @@ async def test_a_job_without_a_worker_is_overdue_after_a_rollback(job: Deploymen
     assert await job.next_due() == 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rollback", [15, 75])
 async def test_a_rollback_does_not_run_a_daily_job_twice_on_one_day(job: Deployment, rollback: int) -> None:
     await job.serve(job.worker(10, 90), until=1)
@@ -105,6 +107,7 @@ async def test_a_rollback_does_not_run_a_daily_job_twice_on_one_day(job: Deploym
     assert [run.error for run in history if run.outcome == "skipped"] == ["another schedule was in use"]
 
 
+@pytest.mark.slow
 async def test_a_rollback_catches_up_if_the_other_schedule_has_not_run_the_job(job: Deployment) -> None:
     await job.serve(job.worker(10), until=1)
     await job.serve(job.worker(600), until=90)
@@ -112,6 +115,7 @@ async def test_a_rollback_catches_up_if_the_other_schedule_has_not_run_the_job(j
     assert job.runs == [10]
 
 
+@pytest.mark.slow
 async def test_a_rollback_catches_up_on_the_times_after_the_other_worker_has_gone(job: Deployment) -> None:
     await job.serve(job.worker(10, 30), until=1)
     await job.serve(job.worker(5), until=20)
@@ -120,6 +124,7 @@ async def test_a_rollback_catches_up_on_the_times_after_the_other_worker_has_gon
     assert job.runs == [5, 30]
 
 
+@pytest.mark.slow
 async def test_a_second_deployment_does_not_run_a_daily_job_twice(job: Deployment) -> None:
     await job.serve(job.worker(10), until=1)
     await job.serve(job.worker(20), until=2)
@@ -128,6 +133,7 @@ async def test_a_second_deployment_does_not_run_a_daily_job_twice(job: Deploymen
     assert job.runs == [10]
 
 
+@pytest.mark.slow
 async def test_a_schedule_has_an_hour_to_return_from_an_outage(job: Deployment) -> None:
     await job.serve(job.worker(5, 40), job.worker(5, 30), until=6)
     await job.sleep_until(120)
@@ -137,6 +143,7 @@ async def test_a_schedule_has_an_hour_to_return_from_an_outage(job: Deployment) 
     assert job.runs == [5, 40, 30]
 
 
+@pytest.mark.slow
 async def test_a_worker_without_a_connection_does_not_count_as_running(autojump_clock) -> None:
     async with (
         embedded_server(tick_time=30) as server,
@@ -155,6 +162,7 @@ async def test_a_worker_without_a_connection_does_not_count_as_running(autojump_
         assert job.runs == [5, 10]
 
 
+@pytest.mark.slow
 async def test_a_further_worker_does_not_replace_a_lasting_schedule(job: Deployment) -> None:
     async with working(job.worker(30)):
         await job.sleep_until(10)
@@ -166,6 +174,7 @@ async def test_a_further_worker_does_not_replace_a_lasting_schedule(job: Deploym
     assert job.runs == [30, 45]
 
 
+@pytest.mark.slow
 async def test_workers_that_stay_less_than_an_hour_forget_a_schedule(job: Deployment) -> None:
     await job.serve(job.worker(2, 5), job.worker(80), until=3)
     for until in (45, 90, 135):
@@ -174,6 +183,7 @@ async def test_workers_that_stay_less_than_an_hour_forget_a_schedule(job: Deploy
     assert job.runs == [2, 80]
 
 
+@pytest.mark.slow
 async def test_a_worker_that_stops_after_its_run_leaves_its_evidence(job: Deployment) -> None:
     await job.serve(job.worker(10), until=1)
     worker = job.worker(5, run_minutes=10)
@@ -185,6 +195,7 @@ async def test_a_worker_that_stops_after_its_run_leaves_its_evidence(job: Deploy
     assert job.runs == [5]
 
 
+@pytest.mark.slow
 async def test_a_rollback_of_a_frequent_schedule_has_one_record(job: Deployment) -> None:
     await job.serve(job.worker(*range(10, 20)), until=1)
     await job.serve(job.worker(5), until=30)
@@ -193,6 +204,7 @@ async def test_a_rollback_of_a_frequent_schedule_has_one_record(job: Deployment)
     assert [run.error for run in history if run.outcome == "skipped"] == ["another schedule was in use"]
 
 
+@pytest.mark.slow
 async def test_a_new_worker_that_has_waited_for_a_run_is_no_rollback(job: Deployment) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(job.serve, job.worker(10), until=21))
@@ -203,6 +215,7 @@ async def test_a_new_worker_that_has_waited_for_a_run_is_no_rollback(job: Deploy
     assert job.runs == [5, 10]
 
 
+@pytest.mark.slow
 async def test_a_worker_of_two_lasting_schedules_catches_up(job: Deployment) -> None:
     async with working(job.worker(5)):
         await job.serve(job.worker(3, 10), until=4)
@@ -211,6 +224,7 @@ async def test_a_worker_of_two_lasting_schedules_catches_up(job: Deployment) -> 
     assert job.runs == [3, 5, 10]
 
 
+@pytest.mark.slow
 async def test_the_old_workers_keep_their_times_during_a_deployment(job: Deployment) -> None:
     async with working(job.worker(10)):
         await job.sleep_until(1)
@@ -218,6 +232,7 @@ async def test_the_old_workers_keep_their_times_during_a_deployment(job: Deploym
     assert job.runs == [5, 10]
 
 
+@pytest.mark.slow
 async def test_both_schedules_catch_up_after_an_outage_of_all_workers(job: Deployment) -> None:
     await job.serve(job.worker(5), job.worker(10), until=6)
     await job.sleep_until(90)
@@ -227,6 +242,7 @@ async def test_both_schedules_catch_up_after_an_outage_of_all_workers(job: Deplo
     assert job.runs == [5, 10]
 
 
+@pytest.mark.slow
 async def test_a_long_run_does_not_replace_the_other_schedule(job: Deployment) -> None:
     async with working(job.worker(5, run_minutes=80)):
         await job.serve(job.worker(10), until=84)
@@ -235,6 +251,7 @@ async def test_a_long_run_does_not_replace_the_other_schedule(job: Deployment) -
     assert job.runs == [5, 10]
 
 
+@pytest.mark.slow
 async def test_a_shared_time_does_not_replace_the_schedule_that_did_not_run_it(job: Deployment) -> None:
     async with working(job.worker(5)):
         await job.serve(job.worker(5, 70), until=1)
@@ -243,12 +260,14 @@ async def test_a_shared_time_does_not_replace_the_schedule_that_did_not_run_it(j
     assert job.runs == [5, 70]
 
 
+@pytest.mark.slow
 async def test_a_schedule_with_a_worker_is_not_forgotten_after_a_shared_time(job: Deployment) -> None:
     """The last three runs fall between two polls, so a worker could not reintroduce its schedule in time."""
     await job.serve(job.worker(5, 66.5), job.worker(5, 66.75), job.worker(66.25), until=68)
     assert job.runs == [5, 66.25, 66.5, 66.75]
 
 
+@pytest.mark.slow
 async def test_a_shared_time_costs_one_more_write_and_none_during_a_deployment(job: Deployment) -> None:
     async def writes_until(minute: int) -> int:
         _, before = await job.zk.get(f"{PATH}/report/timetable")
@@ -263,6 +282,7 @@ async def test_a_shared_time_costs_one_more_write_and_none_during_a_deployment(j
     assert job.runs == [5]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("schedules", [[5], [5, 10]])
 async def test_idle_workers_write_nothing(job: Deployment, schedules: list[int]) -> None:
     async with working(*map(job.worker, schedules)):

@@ -183,3 +183,7 @@ async def play(seed: int, due_times: int) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_due_time_is_done_once_whatever_happens(seed: int) -> None:
     trio.run(play, seed, DUE_TIMES, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+def test_every_due_time_of_a_short_history_is_done_once() -> None:
+    trio.run(play, 1, 60, clock=trio.testing.MockClock(autojump_threshold=0))

@@ -299,7 +299,9 @@ class _ControlLoop:
         if self._outdated.take(SHUTDOWNS, BROKERS):
             await self._read_brokers()
         if self._outdated.take(REASSIGN_PARTITIONS):
-            self._reassignments.set_request(await self._read_request(REASSIGN_PARTITIONS))
+            request = await self._read_request(REASSIGN_PARTITIONS)
+            self._reassignments.set_request(request)
+            self._elector.move_request_czxid = None if request is None else request.stat.czxid
         if self._outdated.take(PREFERRED_ELECTION):
             self._election.set_request(await self._read_request(PREFERRED_ELECTION))
         # Listing these again after every step would take quadratic time.

@@ -14,7 +14,8 @@ from coord import Client, NoAuth, Node, NoNode, Stat, Transaction
 from coord.client.compound_operations import read_or_watch
 from coord.client.observer import expecting
 from coord.recipes.kafka.damage import read_znodes
-from coord.recipes.kafka.records import DISKS, decode_disk, disk_path, encode_disk
+from coord.recipes.kafka.partition_rules import start_of_moves
+from coord.recipes.kafka.records import DISKS, REASSIGN_PARTITIONS, decode_disk, disk_path, encode_disk
 
 logger = logging.getLogger("recipes")
 
@@ -66,3 +67,9 @@ async def read_replaced_records(zk: Client, chroot: str, brokers: Iterable[int])
         elif isinstance(node, Node) and node.stat.version != 0:
             stats[broker] = node.stat
     return stats
+
+
+async def read_start_of_moves(zk: Client, chroot: str, record: Stat) -> int:
+    """Return the zxid at which the disks that moves are adding to a topic count as replaced."""
+    (request,) = await read_znodes(zk, [chroot + REASSIGN_PARTITIONS])
+    return start_of_moves(record.mzxid, request.stat.czxid if isinstance(request, Node) else None)

@@ -19,7 +19,7 @@ from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import views
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.damage import read_znodes
-from coord.recipes.kafka.disks import read_replaced_records
+from coord.recipes.kafka.disks import read_replaced_records, read_start_of_moves
 from coord.recipes.kafka.partition_rules import oldest_disk_first, origin_of
 from coord.recipes.kafka.records import (
     BROKERS,
@@ -137,9 +137,10 @@ class Inspector:
         _, record_stat = await self._zk.get(self._chroot + topic_path(key.topic))
         stats = await read_replaced_records(self._zk, self._chroot, replicas)
         replacements = {broker: stat.mzxid for broker, stat in stats.items()}
+        added_at = await read_start_of_moves(self._zk, self._chroot, record_stat)
         return {
             broker: explain_disk(stats.get(broker), is_being_added=broker in adding)
-            for broker in oldest_disk_first(replicas, replacements, adding, record_stat.mzxid)
+            for broker in oldest_disk_first(replicas, replacements, adding, added_at)
         }
 
     async def damaged_topics(self, valid: Collection[str]) -> dict[str, str]:

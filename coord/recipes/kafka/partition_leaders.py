@@ -36,6 +36,7 @@ from coord.recipes.kafka.partition_rules import (
     decide_state,
     replaced_replicas,
     restarted_replicas,
+    start_of_moves,
 )
 from coord.recipes.kafka.records import (
     NO_LEADER,
@@ -81,6 +82,8 @@ class LeaderElector:
         self.registrations = Registrations({}, "", None)
         self.preferred: Final[set[TopicPartition]] = set()
         """The partitions whose requested election of the preferred leader is still to be decided."""
+        self.move_request_czxid: int | None = None
+        """When the pending request for moves was created, if there is one."""
         self._cache = cache
         self._term = term
         self._refusals = refusals
@@ -233,7 +236,7 @@ class LeaderElector:
             self._term.epoch,
             preferred=self._rebalance or key in self.preferred,
             adding=topic.record.adding.get(key.partition, ()),
-            record_mzxid=topic.mzxid,
+            added_at=start_of_moves(topic.mzxid, self.move_request_czxid),
         )
         return None if new is None or new is old else Decision(key, old, new), True
 

@@ -218,14 +218,20 @@ def first_eligible(
     return next((broker for broker in replicas if broker in live), None)
 
 
+def start_of_moves(record_mzxid: int, request_czxid: int | None) -> int:
+    """Estimate the zxid at which a topic's moves began. The request for them stays until they end,
+    whereas the topic's record is also written during a move."""
+    return record_mzxid if request_czxid is None else min(record_mzxid, request_czxid)
+
+
 def oldest_disk_first(
-    replicas: Replicas, replacements: Mapping[int, int], adding: Replicas, record_mzxid: int
+    replicas: Replicas, replacements: Mapping[int, int], adding: Replicas, added_at: int
 ) -> Replicas:
     """Return the replicas in the order for an unclean election. Those that a move is `adding` may be empty,
-    so their disks count as replaced at the last write of the topic's record."""
+    so their disks count as replaced at the zxid `added_at`."""
 
     def empty_at(broker: int) -> int:
-        return max(replacements.get(broker, 0), record_mzxid if broker in adding else 0)
+        return max(replacements.get(broker, 0), added_at if broker in adding else 0)
 
     return tuple(sorted(replicas, key=empty_at))
 
@@ -344,13 +350,13 @@ def decide_state(
     *,
     preferred: bool = True,
     adding: Replicas = (),
-    record_mzxid: int = 0,
+    added_at: int = 0,
 ) -> PartitionState | None:
     """The state that a partition should have; None for a new one without a live replica.
 
     In this order: a failed leader is replaced, replicas that have caught up are in sync again, the preferred
     leader leads again if it can (and `preferred` is true), and leaving brokers give up their leadership.
-    `adding` and `record_mzxid` are for `oldest_disk_first`.
+    `adding` and `added_at` are for `oldest_disk_first`.
     """
     live, leaving = cluster.live, cluster.leaving
     staying = cluster.staying
@@ -361,7 +367,7 @@ def decide_state(
     any_may_lead = cluster.unclean or cluster.assume_in_sync
     candidates = replicas
     if any_may_lead and not any(broker in live for broker in state.isr):
-        candidates = oldest_disk_first(replicas, cluster.replacements, adding, record_mzxid)
+        candidates = oldest_disk_first(replicas, cluster.replacements, adding, added_at)
     new = after_failure(candidates, state, live, controller_epoch, unclean=any_may_lead)
     if caught_up := [broker for broker in replicas if broker in cluster.caught_up and broker in staying]:
         new = after_return(replicas, new, caught_up, controller_epoch)

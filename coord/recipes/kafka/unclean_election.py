@@ -15,7 +15,7 @@ from coord import BadVersion, Client, Node, NodeExists, NoNode, Transaction
 from coord.client.compound_operations import get_many
 from coord.internal.retry import Retry
 from coord.recipes.kafka import views
-from coord.recipes.kafka.disks import read_replacements
+from coord.recipes.kafka.disks import read_replacements, read_start_of_moves
 from coord.recipes.kafka.partition_rules import oldest_disk_first
 from coord.recipes.kafka.records import (
     CONTROLLER_EPOCH,
@@ -115,7 +115,8 @@ async def elect(zk: Client, chroot: str, election: UncleanElection) -> Partition
                 replicas = record.replicas.get(which.partition, ())
                 adding = record.adding.get(which.partition, ())
                 replacements = await read_replacements(zk, chroot, replicas)
-                candidates = oldest_disk_first(replicas, replacements, adding, topic.stat.mzxid)
+                added_at = await read_start_of_moves(zk, chroot, topic.stat)
+                candidates = oldest_disk_first(replicas, replacements, adding, added_at)
                 leader, leader_epoch = election.decide(candidates, state, registrations.epochs)
                 controller_epoch = 0 if epoch is None else decode_epoch(epoch.data)
                 sent = PartitionState(leader, leader_epoch, controller_epoch, (leader,))

@@ -11,8 +11,17 @@ import trio
 import coord
 from coord import ACL, Client, Id, NoAuth, Perms
 from coord.recipes.errors import BadRecord, BrokerIdTaken
+from coord.recipes.kafka.inspection import Inspector
 from coord.recipes.kafka.partition_rules import begin_reassignment
-from coord.recipes.kafka.records import NO_LEADER, encode_state, encode_topic, state_path, topic_path
+from coord.recipes.kafka.records import (
+    NO_LEADER,
+    REASSIGN_PARTITIONS,
+    encode_reassignment,
+    encode_state,
+    encode_topic,
+    state_path,
+    topic_path,
+)
 from coord.wire.records import Op
 from recipes import BrokerRegistry, PartitionState, TopicPartition, Topics
 from tests.support.proxy import open_proxy
@@ -228,6 +237,39 @@ async def test_a_replica_that_is_being_added_has_a_new_disk(
             await stack.enter_async_context(controlled(zk, unclean=True))
         view = await until_view(topics, lambda view: view.states[ORDERS].leader != NO_LEADER)
         assert view.states[ORDERS].leader == leader
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("by_operator", [False, True])
+@pytest.mark.parametrize(("before", "after", "leader"), [(("second",), (), 1), ((), ("second",), 3)])
+async def test_a_later_write_of_the_record_does_not_make_an_added_replica_newer(
+    zk: Client, by_operator: bool, before, after, leader: int
+) -> None:
+    """Broker 1 gets new disks `before` and `after` the request. The end of another move writes the record."""
+    topics = await store_partition(zk, NO_LEADER, (2,), replicas=(1, 2))
+    await come_and_go(zk, 1, *before)
+    await zk.create(REASSIGN_PARTITIONS, encode_reassignment({ORDERS: (3, 4)}), make_parents=True)
+    moving = begin_reassignment((await topics.view()).topics["orders"], 0, (3, 4))
+    await zk.set(topic_path("orders"), encode_topic(moving))
+    await come_and_go(zk, 1, *after)
+    await zk.set(topic_path("orders"), encode_topic(moving))
+    async with broker(zk, 1), broker(zk, 3), AsyncExitStack() as stack:
+        if by_operator:
+            preview = await Inspector(zk, "").describe_disks(ORDERS, moving)
+            assert next(broker_id for broker_id in preview if broker_id in (1, 3)) == leader
+            await topics.elect_unclean(ORDERS)
+        else:
+            await stack.enter_async_context(controlled(zk, unclean=True))
+        view = await until_view(topics, lambda view: view.states[ORDERS].leader != NO_LEADER)
+        assert view.states[ORDERS].leader == leader
+
+
+async def test_an_operator_can_elect_without_reading_the_request_for_moves(zk: Client) -> None:
+    topics = await store_partition(zk, NO_LEADER, (2,), replicas=(1, 2))
+    await zk.ensure_path("/admin")
+    await zk.create(REASSIGN_PARTITIONS, acl=[ACL(Perms.ADMIN, Id("world", "anyone"))])
+    async with broker(zk, 1):
+        assert (await topics.elect_unclean(ORDERS)).leader == 1
 
 
 @pytest.mark.slow

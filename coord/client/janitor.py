@@ -22,7 +22,7 @@ from typing import Final, NamedTuple, Protocol
 import trio
 
 from coord.client.connection.session_guard import LiveSession
-from coord.client.observer import HasConnector, expecting
+from coord.client.observer import expecting
 from coord.client.operations import SingleRequest
 from coord.client.protocol.calls import SessionState
 from coord.client.protocol.requests import check_path
@@ -37,7 +37,7 @@ logger = logging.getLogger("coord.client")
 CONCURRENT_JOBS_MAX: Final = 100
 
 
-class _JanitorClient(HasConnector, Protocol):
+class _JanitorClient(Protocol):
     """The part of a client that the janitor uses."""
 
     @property

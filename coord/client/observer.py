@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import Context, ContextVar, copy_context
-from typing import Any, Final, ParamSpec, Protocol
+from typing import Any, Final, ParamSpec
 
 import trio
 
@@ -117,17 +117,13 @@ _expected_errors: ContextVar[tuple[type[CoordError], ...]] = ContextVar("expecte
 _UNOBSERVED: Final = nullcontext()
 
 
-class HasConnector(Protocol):
-    @property
-    def _connector(self) -> Connector: ...
-
-
-def expecting(client: HasConnector, *errors: type[CoordError]) -> AbstractContextManager[None]:
+def expecting(client: object, *errors: type[CoordError]) -> AbstractContextManager[None]:
     """Report a request in the block as successful if it ends with one of `errors`. The error is still raised.
 
     The block must not call the program's code or start a task, because their requests would be affected, too.
     """
-    return _expecting(errors) if isinstance(client._connector, ObservedConnector) else _UNOBSERVED
+    connector = getattr(client, "_connector", None)  # a program's mock of the client has none
+    return _expecting(errors) if isinstance(connector, ObservedConnector) else _UNOBSERVED
 
 
 @contextmanager

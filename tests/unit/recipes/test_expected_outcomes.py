@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from unittest.mock import create_autospec
 
 import pytest
 import trio
@@ -173,3 +174,9 @@ async def test_a_denied_request_of_a_recipe_is_an_error(hosts: str) -> None:
         with pytest.raises(coord.NoAuth):
             await Counter(zk, "/counter").add(1)
     assert failures(seen) == [("get", "/counter", "NoAuth")]
+
+
+async def test_a_program_can_pass_a_mock_of_the_client() -> None:
+    zk = create_autospec(coord.Client, instance=True)
+    await Barrier(zk, PATH).close()
+    zk.create.assert_awaited_once()

@@ -608,11 +608,22 @@ def _wrap_sync_method(name: str, original: Callable[..., Any]) -> Callable[..., 
             return unread
         real_args, real_kwargs = self._factory.unwrap_arguments(self._portal, original, args, kwargs)
         call = functools.partial(getattr(self._real, name), *real_args, **real_kwargs)
-        in_caller_thread = suits_any_thread and not self._portal.is_forked
-        result = call() if in_caller_thread else self._factory.call_in_trio(self._portal, call)
+        if suits_any_thread and not self._portal.is_forked:
+            result = call()
+        else:
+            result = self._factory.call_in_trio(self._portal, _call_for_side, self._factory.side, call)
         return None if result is None else self._factory.wrap(self._portal, result)
 
     return method
+
+
+def _call_for_side(side: Side, call: Callable[[], object]) -> object:
+    """Return ``call()``. A block gets its side's warning now, because Ctrl-C can drop it before it has a
+    proxy."""
+    result = call()
+    if isinstance(result, AcquireContext):
+        result._dropped_warning = side.dropped_block_warning
+    return result
 
 
 def is_close_method(original: Callable[..., Any]) -> bool:
@@ -731,7 +742,7 @@ def _note_misuse(self: Any) -> None:
 def _warn_if_dropped(self: Any) -> None:
     """Warn about a block that was never entered, at the user's line rather than later in the trio thread."""
     if self._is_initialized and isinstance(self._real, AcquireContext):
-        self._real.warn_if_dropped(self._factory.side.dropped_block_warning, 3)  # the stack level
+        self._real.warn_if_dropped(3)  # the stack level
 
 
 MISUSE_CHECKS: Final = {

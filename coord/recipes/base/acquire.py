@@ -46,6 +46,8 @@ class _RejectsWith:
 class AcquireContext(_RejectsWith, AbstractAsyncContextManager[T_co], Generic[T_co]):
     """A context manager that can be entered once: ``async with lock.acquire() as grant:``."""
 
+    _dropped_warning: type[Warning] = RuntimeWarning
+
     def __init__(
         self,
         make_block: Callable[[], AbstractAsyncContextManager[T_co]],
@@ -108,14 +110,14 @@ class AcquireContext(_RejectsWith, AbstractAsyncContextManager[T_co], Generic[T_
 
     def __del__(self) -> None:
         if hasattr(self, "_misuse_reported"):  # Ctrl-C may have interrupted `__init__`
-            self.warn_if_dropped(RuntimeWarning, 3)
+            self.warn_if_dropped(3)
 
-    def warn_if_dropped(self, category: type[Warning], stacklevel: int) -> None:
-        """Warn once if this object was never entered. The arguments are passed to `warnings.warn`."""
+    def warn_if_dropped(self, stacklevel: int) -> None:
+        """Warn once if this object was never entered. `stacklevel` is passed to `warnings.warn`."""
         if not (self._used or self._misuse_reported):
             self._misuse_reported = True
             message = f"{self._name}() was never entered, so nothing was held"
-            warnings.warn(message, category, stacklevel, self)
+            warnings.warn(message, self._dropped_warning, stacklevel, self)
 
 
 def check_client(zk: object, what: str) -> None:

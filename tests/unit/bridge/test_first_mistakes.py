@@ -7,7 +7,7 @@ import gc
 import inspect
 import sys
 import warnings
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext, suppress
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -16,6 +16,7 @@ import pytest
 import coord
 import recipes
 from coord import aio, blocking
+from tests.support.waiting import wait_until
 from tests.unit.bridge.world import World
 
 in_all_flavors = pytest.mark.parametrize("api", [recipes, aio, blocking], ids=["trio", "asyncio", "threads"])
@@ -147,6 +148,26 @@ def test_a_dropped_block_warns_in_asyncio(world: World) -> None:
             await drop_blocks(aio, zk)
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("interrupted", [None, "wrap"], ids=["dropped", "Ctrl-C before the proxy exists"])
+def test_a_thread_gets_only_a_hidden_warning(world: World, interrupted: str | None) -> None:
+    def interrupt(frame: Any, event: str, _: object) -> None:
+        if event == "call" and frame.f_code.co_name == interrupted:
+            raise KeyboardInterrupt
+
+    with blocking.connect(world.hosts) as zk, warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        queue = blocking.Queue(zk, "/a")
+        with pytest.raises(KeyboardInterrupt) if interrupted else nullcontext():
+            sys.setprofile(interrupt)
+            try:
+                queue.take()
+            finally:
+                sys.setprofile(None)
+        zk.exists("/")  # the trio thread then has no reference to the block either
+        wait_until(lambda: caught)
+    assert [warning.category for warning in caught] == [ResourceWarning]
 
 
 @pytest.mark.slow

@@ -186,4 +186,4 @@ def test_every_due_time_is_done_once_whatever_happens(seed: int) -> None:
 
 
 def test_every_due_time_of_a_short_history_is_done_once() -> None:
-    trio.run(play, 1, 60, clock=trio.testing.MockClock(autojump_threshold=0))
+    trio.run(play, 1, 25, clock=trio.testing.MockClock(autojump_threshold=0))

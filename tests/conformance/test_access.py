@@ -262,7 +262,7 @@ def test_a_client_that_may_only_read_can_observe(ensemble, adapter, options):
 )
 def test_a_recipe_warns_if_its_acl_leaves_its_path_open(ensemble, adapter, options, caplog):
     def warnings():
-        """The members of a cyclic barrier stop one after the other, so the last may report its loss."""
+        """The members of a cyclic barrier stop one at a time, so the last may report its loss."""
         texts = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
         return [text for text in texts if not text.startswith("place in the cyclic barrier")]
 

@@ -19,6 +19,8 @@ from tests.support.waiting import wait_until
 from tests.support.workers import ROOT
 
 TIMEOUT = 3600
+CONNECT_TIMEOUT = 5
+"""By default, an unanswered connection attempt would last for a sixth of `TIMEOUT`, and outlast the test."""
 LONG_SESSIONS = {"minSessionTimeout": "1000", "maxSessionTimeout": str(TIMEOUT * 1000)}
 
 INTERPRETER = f"""
@@ -27,7 +29,7 @@ import coord, trio
 from coord import blocking
 
 hosts = sys.argv[1]
-OPTIONS = dict(timeout={TIMEOUT}, end_with_process="always")
+OPTIONS = dict(timeout={TIMEOUT}, connect_timeout={CONNECT_TIMEOUT}, end_with_process="always")
 logging.basicConfig(format="%(message)s")
 
 def hold(path, hosts=hosts, **options):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import signal
+import socket
 
 import pytest
 import trio
@@ -13,7 +14,7 @@ from tests.integration.cleanup.programs import LONG_SESSIONS, TIMEOUT, stop
 from tests.support.certificates import Authority
 from tests.support.ensemble.processes import EnsembleProcesses
 from tests.support.servers import HOST, Flavour, ServerProcess, free_port
-from tests.support.waiting import until, wait_until
+from tests.support.waiting import WAIT_SECONDS, until, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -38,6 +39,22 @@ def test_a_server_that_is_down_at_the_crash_closes_the_session_later(flavor, pro
         programs.wait_for_cleanup()
         with blocking.connect(server.hosts) as zk:
             assert sorted(zk.children("/")) == ["kept", "zookeeper"]
+
+
+def test_it_retries_if_a_connection_gets_no_answer(programs, tmp_path):
+    """Apache ZooKeeper neither answers nor closes a connection that arrives while it starts."""
+    with ServerProcess(tmp_path / "server", LONG_SESSIONS) as server:
+        holder = programs.start(server.hosts, "hold('/a')")
+        server.kill()
+        holder.kill()
+        with socket.create_server((HOST, server.port)) as listener:
+            listener.settimeout(WAIT_SECONDS)
+            unanswered, _ = listener.accept()
+        with unanswered:
+            server.start()
+            programs.wait_for_cleanup()
+        with blocking.connect(server.hosts) as zk:
+            assert not zk.exists("/a")
 
 
 def test_without_a_server_the_process_exits_after_the_session_timeout(programs, tmp_path):

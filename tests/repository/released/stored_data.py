@@ -7,6 +7,7 @@
 ``brokers/``   the inventories of two brokers, from which the release recovered ``/shop`` in ``local/``
 ``backup``     the output of ``coord backup`` for that ensemble
 ``export.*``   the output of ``coord export``, in both formats
+``schedules``  the znodes of two jobs with replaced schedules, which `stored_schedules` describes
 ``znodes``     the data of all znodes in ``local/``, as the release read them
 =============  =================================================================================
 
@@ -36,14 +37,16 @@ from apscheduler.events import EVENT_JOB_EXECUTED, EVENT_JOB_SUBMITTED
 from apscheduler.schedulers.background import BackgroundScheduler
 from celery import Celery
 from celery.schedules import crontab
+from trio.testing import MockClock
 
 import coord
 from coord import blocking
 from coord.contrib.apscheduler import OnceExecutor
 from coord.contrib.celery import Scheduler
-from coord.recipes import CURATOR, KAZOO, BrokerRegistry, TopicPartition
+from coord.recipes import CURATOR, KAZOO, BarrierBroken, BrokerRegistry, CyclicBarrier, TopicPartition
 from coord.storage.metadata_files import load_owner, save_owner
 from tests.repository.released.server_interface import HOST, four_letter_word, running, serving
+from tests.repository.released.stored_schedules import write_schedules
 from tests.support.archives import pack
 from tests.support.waiting import WAIT_SECONDS, wait_until
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, until_led, until_view
@@ -166,6 +169,30 @@ def take_permits(zk: blocking.Client) -> None:
         limiter.acquire(1)
 
 
+async def pass_barrier(hosts: str, path: str, *, fails: bool = False) -> list[int]:
+    """Let two members pass one step of a cyclic barrier, and return the indexes of those that finished.
+    If `fails` is true, member 1 breaks the barrier after that step."""
+    finished = []
+
+    async def take_part(barrier: CyclicBarrier) -> None:
+        with suppress(ZeroDivisionError, BarrierBroken):
+            async with barrier.enter(timeout=WAIT_SECONDS) as member:
+                await member.wait()
+                if fails and member.index == 1:
+                    raise ZeroDivisionError
+            finished.append(member.index)
+
+    async with coord.connect(hosts, timeout=40) as zk, trio.open_nursery() as nursery:
+        for _ in range(2):
+            nursery.start_soon(take_part, CyclicBarrier(zk, path, 2, "worker"))
+    return sorted(finished)
+
+
+async def store_barriers(hosts: str) -> None:
+    assert await pass_barrier(hosts, "/barriers/finished") == [0, 1]
+    assert await pass_barrier(hosts, "/barriers/broken", fails=True) == []
+
+
 async def remove_replicas(hosts: str) -> None:
     """While broker 1 is down, move its replica of "orders" away, and delete the topic "audit"."""
     async with coord.connect(hosts) as zk:
@@ -201,6 +228,7 @@ def write_inventories(directory: Path) -> None:
 
     Broker 1 has seen the highest epoch of "orders" and has the longer log, but broker 2 has the newest entry.
     The file of broker 2 has a byte order mark and CRLF, and both files have a field that coord ignores.
+    Only broker 2 names its disk.
     """
     fields = ("topic", "topic_id", "partition", "leader_epoch", "last_entry_epoch", "length")
     logs = {
@@ -211,6 +239,8 @@ def write_inventories(directory: Path) -> None:
     for broker_id, encoding, newline in ((1, "utf-8", "\n"), (2, "utf-8-sig", "\r\n")):
         replicas = [dict(zip(fields, log, strict=True)) for log in logs[broker_id]]
         inventory = {"version": 1, "cluster_id": "shop", "broker_id": broker_id, "replicas": replicas}
+        if broker_id == 2:
+            inventory["disk_id"] = "same disk"
         text = json.dumps({**inventory, "note": "an unknown field"}, indent=1)
         (directory / f"inventory-{broker_id}.json").write_text(text, encoding=encoding, newline=newline)
 
@@ -424,6 +454,7 @@ def write_samples(archive: Path) -> None:
             fill_queue(zk)
             put_delayed_items(zk)
             take_permits(zk)
+            trio.run(store_barriers, hosts)
             trio.run(remove_replicas, hosts)
             trio.run(replace_disk, hosts)
             write_inventories(samples / "brokers")
@@ -432,6 +463,7 @@ def write_samples(archive: Path) -> None:
             store_crontabs(hosts)
             assert run_apscheduler(hosts) == ["cron", "date", "interval", "without id"]
             (samples / "znodes").write_text(json.dumps(znodes(zk)))
+        trio.run(write_schedules, samples / "schedules", clock=MockClock(autojump_threshold=0.005))
         _write_joined_member(samples, scratch)
         for kind in ARCHIVING_SERVERS:
             _write_archive(scratch / "archived" / kind)

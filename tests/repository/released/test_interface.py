@@ -29,6 +29,7 @@ RELEASES = (
     "a513bfd2",
     "0e95c5fa",
     "078973dc",
+    "8b1f3dc6",
 )
 
 NOT_FOR_PROGRAMS = {

@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "078973dcb905c22e83be3dd4f6bce347c9f2a225"
+RELEASE = "8b1f3dc6ceb2fb73fe2f4ccd7f1d79e9657d41c5"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

@@ -20,8 +20,18 @@ import coord
 from coord import blocking
 from coord.internal.beat_record import BeatRecord, Crontab
 from coord.operating.backups.archive_history import load_history
-from coord.recipes import BrokerRegistry, ReplicaRemoval, TopicPartition, Topics
+from coord.recipes import (
+    BrokerRegistry,
+    Controller,
+    PartitionState,
+    ReplicaRemoval,
+    Timetable,
+    TopicPartition,
+    Topics,
+)
+from coord.recipes.cyclic_barrier.layout import decode_state
 from coord.recipes.kafka.records import NO_LEADER
+from coord.recipes.timetables.layout import JobState
 from coord.storage.metadata_files import load_lineage
 from coord.testing import embedded_server, server_in_thread
 from coord.tools import scheduled_jobs
@@ -29,13 +39,14 @@ from tests.repository.released import stored_data
 from tests.repository.released.interface import RECORDS
 from tests.repository.released.server_interface import HOST
 from tests.repository.released.stored_data import FIFTY_YEARS, coord_command
+from tests.repository.released.stored_schedules import PATH, open_schedules, run_worker, timestamp
 from tests.support.archives import unpack
 from tests.support.servers import free_ports
 from tests.support.waiting import until, wait_until
-from tests.unit.recipes.kafka.kafka_cluster import broker, controlled, until_led, until_view
+from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, info, until_led, until_view
 from tests.unit.recipes.kafka.test_replica_removals import cleaning
 
-RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84", "a513bfd2", "0e95c5fa", "078973dc")
+RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84", "a513bfd2", "0e95c5fa", "078973dc", "8b1f3dc6")
 """The releases that have samples, oldest first."""
 
 CONFIG = b"\xff written by the release"
@@ -133,6 +144,51 @@ def test_a_job_of_coord_once_keeps_its_run_and_still_refuses_a_manual_one(own_sa
         assert (released.outcome, released.worker) == ("done", "host7")
         with pytest.raises(blocking.BadArguments, match="`coord once` runs this job"):
             timetable.start("mail")
+
+
+@since("8b1f3dc6")
+async def test_a_rollback_skips_only_the_time_with_stored_evidence(
+    own_samples: Path, autojump_clock: trio.abc.Clock
+) -> None:
+    async with open_schedules(own_samples / "schedules", now="03:10") as zk:
+        assert await run_worker(zk, "report", ["00:10", "00:30"], until="03:11") == ["00:30"]
+        _, skipped, released = await Timetable(zk, PATH).history("report")
+    assert (skipped.due_s, skipped.error) == (timestamp("00:10"), "another schedule was in use")
+    assert (released.due_s, released.outcome) == (timestamp("00:05"), "done")
+
+
+@since("8b1f3dc6")
+@pytest.mark.parametrize(("now", "until", "schedules"), [("02:58", "02:59", 2), ("03:01", "03:02", 1)])
+async def test_an_unused_schedule_is_forgotten_an_hour_after_the_stored_time(
+    own_samples: Path, autojump_clock: trio.abc.Clock, now: str, until: str, schedules: int
+) -> None:
+    """The field `unused_s` says 02:00. Without it, the hour would begin when this worker connects."""
+    path = f"{PATH}/cleanup/timetable"
+    async with open_schedules(own_samples / "schedules", now=now) as zk:
+        assert await run_worker(zk, "cleanup", ["02:05"], until=until) == []
+        data, _ = await zk.get(path)
+    assert len(JobState.decode(data, path).schedules) == schedules
+
+
+@pytest.mark.slow
+@since("8b1f3dc6")
+@pytest.mark.parametrize(("outcome", "step"), [("finished", 3), ("broken", 2)])
+async def test_a_cyclic_barrier_forms_its_next_group(own_samples: Path, outcome: str, step: int) -> None:
+    path = f"/barriers/{outcome}"
+    root = f"{path}/cyclic-barrier"
+    async with (
+        embedded_server(data_dir=own_samples / "local") as server,
+        coord.connect(server.connect_string, timeout=40) as zk,
+    ):
+        data, _ = await zk.get(f"{root}/state")
+        state = decode_state(f"{root}/state", data)
+        assert state.step == step
+        assert state.finished == (outcome == "finished")
+        assert ("ZeroDivisionError" in state.failure) == (outcome == "broken")
+
+        assert await stored_data.pass_barrier(server.connect_string, path) == [0, 1]
+        _, members = await zk.get(f"{root}/members")
+        assert members.version == 2, "the version counts the groups that have had the stored count"
 
 
 def test_a_queue_keeps_its_order_and_counts_of_tries(local: Opened) -> None:
@@ -271,6 +327,35 @@ async def test_inventories_recover_the_same_metadata_as_in_the_release(own_sampl
             assert view.topics["orders"].replicas == {0: (2, 1)}
             leaders = {key: (state.leader, state.leader_epoch) for key, state in view.states.items()}
             assert leaders == {TopicPartition("orders", 0): (2, 6), TopicPartition("audit", 0): (1, 0)}
+
+
+def _is_election_over(state: PartitionState) -> bool:
+    return state.leader != NO_LEADER or not state.isr
+
+
+@pytest.mark.slow
+@since("8b1f3dc6")
+@pytest.mark.parametrize("chroot", ["/shop", "/new"])
+@pytest.mark.parametrize(("disk_id", "leader"), [("same disk", 2), ("new disk", NO_LEADER)])
+async def test_a_recovered_broker_leads_only_with_the_disk_of_its_inventory(
+    own_samples: Path, chroot: str, disk_id: str, leader: int
+) -> None:
+    """The release has recovered "/shop", and this version recovers "/new" from the same inventories."""
+    async with embedded_server(data_dir=own_samples / "local") as server:
+        hosts = server.connect_string
+        if chroot == "/new":
+            await trio.to_thread.run_sync(stored_data.recover_topics, hosts, own_samples / "brokers", chroot)
+        async with coord.connect(hosts, timeout=40) as zk, trio.open_nursery() as nursery:
+            registry = BrokerRegistry(zk, chroot)
+            topics = Topics(zk, chroot)
+            recovered_epoch = (await topics.state(ORDERS)).leader_epoch
+            async with registry.register(info(2), cluster_id="shop", disk_id=disk_id):
+                nursery.start_soon(registry.run_controller, 2, Controller(zk, chroot).run)
+                await until_view(topics, lambda view: view.states[ORDERS].leader_epoch > recovered_epoch)
+                # The partition can briefly have no leader, even if the broker stays in the ISR.
+                view = await until_view(topics, lambda view: _is_election_over(view.states[ORDERS]))
+            nursery.cancel_scope.cancel()
+    assert view.states[ORDERS].leader == leader
 
 
 @pytest.mark.slow

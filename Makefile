@@ -200,10 +200,10 @@ bench: $(VENV)/.ready  ## run a small version of each benchmark, and compare wit
 bench-client: $(VENV)/.ready  ## compare the clients with kazoo and aiozk: calls, watches, memory (2 minutes)
 	$(BIN)/python -m benchmarks.client
 
-bench-scale: $(VENV)/.ready  ## compare with Apache ZooKeeper for many znodes, sessions, watches, waiters and members (10 minutes)
+bench-scale: $(VENV)/.ready  ## compare with Apache ZooKeeper for many znodes, sessions, watches, waiters and members (10 minutes, plus ZooKeeper's warm-ups)
 	$(BIN)/python -m benchmarks.scale
 
-bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's, on coord and on Apache ZooKeeper (needs Java and its jar); measure the broker registry (25 minutes)
+bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's, on coord and on Apache ZooKeeper (needs Java and its jar); measure the broker registry (25 minutes, plus ZooKeeper's warm-ups)
 	$(BIN)/python -m benchmarks.recipes
 	$(BIN)/python -m benchmarks.recipes.stacks
 	$(BIN)/python -m benchmarks.recipes.brokers

@@ -1,6 +1,6 @@
 """``python -m benchmarks`` (``make bench``): runs a small version of each benchmark in a few minutes.
 
-The published results come from the same commands with more rounds.
+These runs do not wait for a warm JVM, so their results must not be published.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ SELECTION: Final = (
     ("client", "--rounds", "1"),
     ("recipes", "--quick"),
     ("local", "--rounds", "1", "--kills", "0"),
-    # ZooKeeper would not take a snapshot in such a short run.
+    # ZooKeeper would need minutes to warm up for these.
     ("scale", "znodes", "--only", "coord", "--znodes", "20000", "--seconds", "1"),
     (
         *("scale", "sessions", "watches", "line", "members", "--sessions", "500", "--watches", "500"),
-        *("--waiters", "50", "--members", "3", "--seconds", "1"),
+        *("--waiters", "50", "--members", "3", "--seconds", "1", "--only", "coord"),
     ),
 )
 """The benchmarks to run, each with its command-line arguments."""

@@ -27,6 +27,7 @@ from benchmarks.client.measure import FULL, UNITS, Figures, Sizes
 from benchmarks.harness.output import environment
 from benchmarks.harness.sample import Counters, median_or_none
 from benchmarks.harness.servers import add_server_options, chosen_server
+from benchmarks.harness.warm_up import WarmUp
 
 Table = dict[str, list[Figures]]
 """The figures of each round, by library."""
@@ -45,12 +46,13 @@ def main(argv: Sequence[str]) -> int:
     options = _parser().parse_args(argv)
     load = os.getloadavg()[0]
     try:
-        server, table = trio.run(_measure, options)
+        with chosen_server(options) as (hosts, warm_up):
+            server, table = trio.run(measure, hosts, warm_up, FULL, options.rounds, options.only)
     except OSError as error:
         print(f"benchmarks: {error}", file=sys.stderr)
         return 1
     command = " ".join(["python -m benchmarks.client", *argv])
-    facts = environment(command, server, options.rounds, load)
+    facts = environment(command, server, options.rounds, load, warm_up.summary())
     if "aiozk" in table:
         facts["versions"] += f" aiozk {version('aiozk')}"
     show(table, facts)
@@ -67,20 +69,20 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-async def _measure(options: argparse.Namespace) -> tuple[str, Table]:
-    with chosen_server(options) as hosts:
-        return await measure(hosts, FULL, options.rounds, options.only)
-
-
-async def measure(hosts: str, sizes: Sizes, rounds: int, only: str = "") -> tuple[str, Table]:
+async def measure(
+    hosts: str, warm_up: WarmUp, sizes: Sizes, rounds: int, only: str = ""
+) -> tuple[str, Table]:
     """The server's version string, and the figures of the libraries that have `only` in their names."""
     await prepare(hosts, sizes)
     table: Table = {name: [] for name in libraries() if only in name}
     order = list(table)
-    await trio.to_thread.run_sync(_in_process, order[0], hosts, sizes)  # warms up the server; not counted
+    for _ in warm_up.until_settled():
+        await trio.to_thread.run_sync(_in_process, order[0], hosts, sizes)
     for _ in range(rounds):
         for name in order:
-            table[name].append(await trio.to_thread.run_sync(_in_process, name, hosts, sizes))
+            for _ in warm_up.until_valid():
+                figures = await trio.to_thread.run_sync(_in_process, name, hosts, sizes)
+            table[name].append(figures)
             print(".", end="", file=sys.stderr, flush=True)
         order.reverse()
     print(file=sys.stderr)

@@ -34,13 +34,24 @@ _JARS: Final = (
     *("netty-codec", "netty-handler", "netty-common", "netty-buffer", "netty-transport", "netty-resolver"),
     "netty-transport-native-unix-common",
 )
-_LOGGING: Final = """\
+_LOG4J: Final = """\
 log4j.rootLogger=WARN, OUT
 log4j.logger.org.apache.zookeeper.server.ZooKeeperServer=INFO
 log4j.appender.OUT=org.apache.log4j.ConsoleAppender
 log4j.appender.OUT.target=System.err
 log4j.appender.OUT.layout=org.apache.log4j.PatternLayout
 log4j.appender.OUT.layout.ConversionPattern=%d %p %c %m%n
+"""
+# ZooKeeper's binary releases use Logback, which logs every request unless it is configured.
+_LOGBACK: Final = """\
+<configuration>
+  <appender name="OUT" class="ch.qos.logback.core.ConsoleAppender">
+    <target>System.err</target>
+    <encoder><pattern>%d %p %c %m%n</pattern></encoder>
+  </appender>
+  <logger name="org.apache.zookeeper.server.ZooKeeperServer" level="INFO"/>
+  <root level="WARN"><appender-ref ref="OUT"/></root>
+</configuration>
 """
 
 
@@ -66,12 +77,15 @@ def java_command(
     `jars` names more of Debian's jars, `classes` is another directory for the class path, and `options` are
     JVM options. The program logs warnings and the server's snapshots to standard error.
     """
-    logging = directory / "log4j.properties"
-    logging.write_text(_LOGGING)
+    log4j = directory / "log4j.properties"
+    log4j.write_text(_LOG4J)
+    logback = directory / "logback.xml"
+    logback.write_text(_LOGBACK)
+    logging = [f"-Dlog4j.configuration=file:{log4j}", f"-Dlogback.configurationFile={logback}"]
     classpath = [str(JAVA / f"{jar}.jar") for jar in jars]
     classpath += [CLASSPATH] if CLASSPATH else [str(JAVA / f"{jar}.jar") for jar in _JARS]
     classpath += [str(classes)] if classes else []
-    java = ["java", *options, f"-Dlog4j.configuration=file:{logging}", *properties]
+    java = ["java", *options, *logging, *properties]
     return [*java, "-cp", ":".join(classpath), main_class]
 
 

@@ -16,7 +16,7 @@ from coord import __version__
 # -- the environment of a measurement --------------------------------------------------------------
 
 
-def environment(command: str, server: str, rounds: int, load: float) -> dict[str, str]:
+def environment(command: str, server: str, rounds: int, load: float, warm_up: str) -> dict[str, str]:
     """Describe the conditions of a measurement. `load` is the load average before it started."""
     return {
         "command": command,
@@ -25,6 +25,7 @@ def environment(command: str, server: str, rounds: int, load: float) -> dict[str
         "machine": machine(),
         "load": f"{load:.1f} before the first round",
         "rounds": f"the median of {rounds}, the libraries taking turns",
+        "warm-up": warm_up,
     }
 
 

@@ -21,14 +21,15 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from enum import StrEnum
 from pathlib import Path
 from typing import Final, Self
 
 from benchmarks.harness.java import KEY_PASSWORD, ZOOKEEPER, java_command, missing_zookeeper
-from benchmarks.harness.wire import HOST, four_letter_word, serves
+from benchmarks.harness.warm_up import WarmUp
+from benchmarks.harness.wire import HOST, delete_all_znodes, four_letter_word, serves
 from coord.operating.commands.ensemble import free_ports
 from coord.wire.server_status import parse_status
 
@@ -52,8 +53,18 @@ def installed() -> list[Flavour]:
 START_SECONDS: Final = 120.0
 END_SECONDS: Final = 15.0
 POLL_SECONDS: Final = 0.01
-JAVA_OPTIONS: Final = ("-Xmx1000m",)
-"""The default options of ZooKeeper's zkServer.sh."""
+PROBE_SECONDS: Final = 0.1
+IDLE_SECONDS: Final = 0.1
+IDLE_CPU_SECONDS: Final = 0.025
+"""An ensemble is idle if it uses less than this CPU time in `IDLE_SECONDS`."""
+JAVA_OPTIONS: Final = (
+    "-Xmx1000m",  # as in zkServer.sh
+    "-Dzookeeper.maxResponseCacheSize=10000",  # as large as coord's reply cache
+    "-Dzookeeper.snapCount=133333",  # on average a snapshot per 100,000 transactions, as in coord
+    "-Dzookeeper.globalOutstandingLimit=100000",  # no load is throttled, as in coord
+)
+KEEP_COMPILER_THREADS: Final = "-XX:-UseDynamicNumberOfCompilerThreads"
+"""By default, an idle compiler thread can end, and `WarmUp` would miss its CPU time."""
 
 COORD_COMMAND: Final = (sys.executable, "-m", "coord", "serve")
 GC_LOG_COMMAND: Final = (sys.executable, "-m", "benchmarks.harness.gc_log")
@@ -79,7 +90,7 @@ class Member:
         self.address = (HOST, port)
         self.config = directory / "zoo.cfg"
         self.flavour, self._directory, self._command = flavour, directory, command
-        self._java_options = java_options
+        self._java_options = (*java_options, KEEP_COMPILER_THREADS)
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -102,7 +113,8 @@ class Member:
     def wait(self, seconds: float = START_SECONDS) -> None:
         """Wait until the server accepts sessions. Raise `OSError` if it exits or the timeout expires."""
         deadline = time.monotonic() + seconds
-        while not serves(self.port):
+        # ZooKeeper may never answer a connection that arrives as it starts, so the first probe is short.
+        while not (four_letter_word(self.port, "ruok", PROBE_SECONDS) and serves(self.port)):
             if self.has_ended() or time.monotonic() > deadline:
                 raise OSError(f"a server does not serve: {self.last_log_line()}")
             time.sleep(POLL_SECONDS)
@@ -167,13 +179,25 @@ class Member:
         os.kill(self.pid, signal.SIGCONT)
 
     def cpu_seconds(self) -> float:
-        """Return the user and system CPU time of the process."""
+        """Return the user and system CPU time of the process, and of its children that have ended."""
         fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+
+    def has_child_process(self) -> bool:
+        """coord builds each snapshot in a child process."""
+        for children in Path(f"/proc/{self.pid}/task").glob("*/children"):
+            with suppress(FileNotFoundError, ProcessLookupError):  # the thread has just ended
+                if children.read_text():
+                    return True
+        return False
 
     def memory_bytes(self) -> int:
         """Return the resident memory of the process."""
         return memory_of(self.pid)
+
+
+def jvms_of(members: Iterable[Member]) -> list[Member]:
+    return [member for member in members if member.flavour is Flavour.ZOOKEEPER]
 
 
 class Ensemble:
@@ -222,8 +246,8 @@ class Ensemble:
             make_directory(subdirectory, index + 1, ports[index], server_lines | keys | dict(config or {}))
             self.members.append(Member(flavour, subdirectory, ports[index], command, java_options))
         self.hosts = ",".join(f"{HOST}:{port}" for port in ports[:size])
-        self.tls_hosts = ",".join(f"{HOST}:{port}" for port in ports[3 * size :])
-        """The connection string for TLS clients. It is only usable with a key store."""
+        self.addresses = [member.address for member in self.members]
+        self._tls_ports = dict(zip(self.members, ports[3 * size :], strict=True))
 
     @classmethod
     @contextmanager
@@ -267,6 +291,22 @@ class Ensemble:
         for member in self.members:
             member.wait()
 
+    def wait_until_idle(self) -> None:
+        """Wait for background work, such as a snapshot, which would slow the next measurement down."""
+        deadline = time.monotonic() + START_SECONDS
+        while time.monotonic() < deadline:
+            before = self.cpu_seconds()
+            time.sleep(IDLE_SECONDS)
+            has_children = any(member.has_child_process() for member in self.members)
+            if not has_children and self.cpu_seconds() - before < IDLE_CPU_SECONDS:
+                return
+        raise OSError(f"the servers are still busy {START_SECONDS:g} s after the load: use an idle machine")
+
+    def delete_all_znodes(self) -> None:
+        """Restore the empty tree, and wait until the ensemble is idle."""
+        delete_all_znodes(self.addresses[0])
+        self.wait_until_idle()
+
     def leader(self) -> Member:
         """Wait for a leader, and return it. Raises `OSError` if that takes too long."""
         deadline = time.monotonic() + START_SECONDS
@@ -276,6 +316,16 @@ class Ensemble:
                     return member
             time.sleep(POLL_SECONDS)
         raise OSError("no member leads")
+
+    def followers_first(self, *, tls: bool = False) -> str:
+        """Return a connection string that ends with the leader, so that a lone client uses a follower.
+
+        `tls` requires a key store.
+        """
+        leader = self.leader()
+        members = sorted(self.members, key=lambda member: member is leader)
+        ports = [self._tls_ports[member] if tls else member.port for member in members]
+        return ",".join(f"{HOST}:{port}" for port in ports)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
@@ -297,6 +347,20 @@ class Ensemble:
 
 
 @contextmanager
+def side_by_side(
+    flavours: Iterable[Flavour], size: int, *, quick: bool, key_store: Path | None = None
+) -> Iterator[tuple[dict[Flavour, Ensemble], WarmUp]]:
+    """Keep an ensemble of each implementation running, and yield them with the warm-up of their JVMs."""
+    with ExitStack() as stack:
+        ensembles = {
+            flavour: stack.enter_context(Ensemble.temporary(flavour, size, key_store=key_store))
+            for flavour in flavours
+        }
+        members = [member for ensemble in ensembles.values() for member in ensemble.members]
+        yield ensembles, WarmUp(jvms_of(members), quick=quick)
+
+
+@contextmanager
 def scale_servers(
     flavour: Flavour, size: int, directory: Path, config: Mapping[str, str] = {}, observers: int = 0
 ) -> Iterator[list[Member]]:
@@ -310,7 +374,7 @@ def scale_servers(
         directory,
         config={"initLimit": "30", "syncLimit": "15", **config},
         command=GC_LOG_COMMAND,
-        java_options=("-Xmx3g",),
+        java_options=(*JAVA_OPTIONS, "-Xmx3g"),  # the last heap limit applies
         observers=observers,
         separate_hosts=True,
     )
@@ -319,28 +383,34 @@ def scale_servers(
 
 
 @contextmanager
-def standalone_server(flavour: Flavour = Flavour.COORD) -> Iterator[str]:
-    """Run one server for the client and recipes benchmarks, and yield its connection string."""
+def standalone_server(
+    flavour: Flavour = Flavour.COORD, *, quick: bool = False
+) -> Iterator[tuple[str, WarmUp]]:
+    """Run one server for the client and recipes benchmarks, and yield its connection string and warm-up."""
     config = {"tickTime": str(STANDALONE_TICK_MS), "minSessionTimeout": str(STANDALONE_TICK_MS)}
     with Ensemble.temporary(flavour, 1, config=config) as ensemble:
-        yield ensemble.hosts
+        warm_up = WarmUp(jvms_of(ensemble.members), quick=quick)
+        warm_up.run_steady_load(ensemble.addresses)
+        yield ensemble.hosts, warm_up
 
 
 def add_server_options(parser: argparse.ArgumentParser) -> None:
     """Add the command-line options that `chosen_server` reads."""
     group = parser.add_mutually_exclusive_group()
-    group.add_argument("--server", metavar="HOST:PORT", help="use a running server that has no other clients")
-    group.add_argument("--zookeeper", action="store_true", help="start Debian's Apache ZooKeeper")
+    group.add_argument(
+        "--server", metavar="HOST:PORT", help="use a running server that is warm and has no other clients"
+    )
+    group.add_argument("--zookeeper", action="store_true", help="start Apache ZooKeeper")
 
 
 @contextmanager
-def chosen_server(options: argparse.Namespace) -> Iterator[str]:
-    """Yield the connection string of the server that `options` select. The default is a new coord server."""
+def chosen_server(options: argparse.Namespace, *, quick: bool = False) -> Iterator[tuple[str, WarmUp]]:
+    """Like `standalone_server`, for the server that `options` select. The default is a new coord server."""
     if options.server:
-        yield options.server
+        yield options.server, WarmUp(quick=quick)
         return
-    with standalone_server(Flavour.ZOOKEEPER if options.zookeeper else Flavour.COORD) as hosts:
-        yield hosts
+    with standalone_server(Flavour.ZOOKEEPER if options.zookeeper else Flavour.COORD, quick=quick) as server:
+        yield server
 
 
 def memory_of(pid: int) -> int:

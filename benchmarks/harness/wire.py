@@ -23,10 +23,12 @@ from struct import Struct
 from types import TracebackType
 from typing import Final, NamedTuple, Self
 
-from coord.wire.records import Op, Xid
+from coord import NoNode
+from coord.wire.records import ChildrenReply, Op, Xid
 
 HOST: Final = "127.0.0.1"
 REPLY_BYTES_MAX: Final = 1 << 20
+DELETES_PER_MULTI: Final = 100
 
 Request = tuple[int, bytes]
 """The opcode and the encoded record that follows the request header."""
@@ -77,6 +79,10 @@ def multi(requests: Iterable[Request]) -> Request:
 
 def set_data(path: str, data: bytes) -> Request:
     return Op.SET_DATA, b"".join((_string(path), _INT.pack(len(data)), data, _INT.pack(-1)))
+
+
+def delete(path: str) -> Request:
+    return Op.DELETE, _string(path) + _INT.pack(-1)
 
 
 def get_data(path: str) -> Request:
@@ -254,6 +260,30 @@ class Connection:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+
+def delete_all_znodes(address: tuple[str, int]) -> None:
+    """Delete everything except /zookeeper, so that a repeated workload finds the same tree."""
+    with Connection(address) as connection:
+        connection.call(sync("/"))
+        _delete_descendants(connection, "")
+        connection.close_session()
+
+
+def _delete_descendants(connection: Connection, parent: str) -> None:
+    reply = connection.call(get_children(parent or "/"), allowed=(NoNode.code,))
+    if reply.err:  # the server has deleted a container
+        return
+    children = (f"{parent}/{name}" for name in ChildrenReply.from_bytes(reply.body).children)
+    paths = [path for path in children if path != "/zookeeper"]
+    for first in range(0, len(paths), DELETES_PER_MULTI):
+        batch = paths[first : first + DELETES_PER_MULTI]
+        results = connection.call(multi(map(delete, batch))).body
+        if results.startswith(_INT.pack(Op.DELETE)):  # all of them were leaves
+            continue
+        for path in batch:
+            _delete_descendants(connection, path)
+            connection.call(delete(path), allowed=(NoNode.code,))
 
 
 def serves(port: int, seconds: float = 2.0) -> bool:

@@ -24,7 +24,7 @@ import os
 import resource
 import shlex
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -34,6 +34,7 @@ import trio
 from benchmarks.harness.output import environment
 from benchmarks.harness.sample import Sample, median_or_none
 from benchmarks.harness.servers import add_server_options, chosen_server
+from benchmarks.harness.warm_up import WarmUp
 from benchmarks.recipes import with_coord, with_kazoo
 from benchmarks.recipes.scenarios import FULL, QUICK, SESSIONS, UNTIL_FREE, Scenario, Sizes, scenarios
 from benchmarks.recipes.table import Measured, Row, show
@@ -61,12 +62,13 @@ def main(argv: Sequence[str]) -> int:
     _raise_file_limit()
     load = os.getloadavg()[0]
     try:
-        server, rows = trio.run(_measure, options, sizes)
+        with chosen_server(options, quick=options.quick) as (hosts, warm_up):
+            server, rows = trio.run(measure, hosts, warm_up, sizes, options.rounds, options.only)
     except OSError as error:
         print(f"benchmarks: {error}", file=sys.stderr)
         return 1
     command = shlex.join(["python", "-m", "benchmarks.recipes", *argv])
-    facts = environment(command, server, options.rounds, load)
+    facts = environment(command, server, options.rounds, load, warm_up.summary())
     show(rows, facts)
     if options.json:
         text = json.dumps({**facts, "rows": [row.as_json() for row in rows]}, indent=2)
@@ -86,7 +88,9 @@ def _parser() -> argparse.ArgumentParser:
         prog="python -m benchmarks.recipes", description="Compare coord's recipes with kazoo and filelock."
     )
     add_server_options(parser)
-    parser.add_argument("--quick", action="store_true", help="use smaller workloads (30 seconds)")
+    parser.add_argument(
+        "--quick", action="store_true", help="use smaller workloads and a cold JVM (30 seconds)"
+    )
     parser.add_argument(
         "--only",
         metavar="WORD",
@@ -99,13 +103,9 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-async def _measure(options: argparse.Namespace, sizes: Sizes) -> tuple[str, list[Row]]:
-    """The server's version string, and the rows."""
-    with chosen_server(options) as hosts:
-        return await measure(hosts, sizes, options.rounds, options.only)
-
-
-async def measure(hosts: str, sizes: Sizes, rounds: int, only: Sequence[str] = ()) -> tuple[str, list[Row]]:
+async def measure(
+    hosts: str, warm_up: WarmUp, sizes: Sizes, rounds: int, only: Sequence[str] = ()
+) -> tuple[str, list[Row]]:
     """Run all scenarios, or those whose names contain one of the words in `only`. Return the server's version
     string, and the rows of the table."""
     async with with_coord.sessions(hosts, SESSIONS, SESSION_SECONDS) as ours:
@@ -113,14 +113,14 @@ async def measure(hosts: str, sizes: Sizes, rounds: int, only: Sequence[str] = (
             rows: list[Row] = []
             for scenario in scenarios(sizes):
                 if not only or any(word in scenario.name for word in only):
-                    rows += await _rows(scenario, ours, theirs, rounds)
+                    rows += await _rows(scenario, ours, theirs, warm_up, rounds)
                     print(".", end="", file=sys.stderr, flush=True)
             print(file=sys.stderr)
             return await trio.to_thread.run_sync(ours.counters.server), rows
 
 
 async def _rows(
-    scenario: Scenario, ours: with_coord.Sessions, theirs: with_kazoo.Sessions, rounds: int
+    scenario: Scenario, ours: with_coord.Sessions, theirs: with_kazoo.Sessions, warm_up: WarmUp, rounds: int
 ) -> list[Row]:
     samples: dict[str, list[Sample | None]] = {"coord": [], scenario.peer: []}
     runs: dict[str, Run] = {"coord": partial(scenario.ours, ours)}
@@ -129,15 +129,22 @@ async def _rows(
             trio.to_thread.run_sync, scenario.theirs, theirs, abandon_on_cancel=True
         )
     order = list(runs)
-    for library in order if scenario.warm_up else ():
-        # This sample is not counted: it warms up imports and caches, and creates parents.
-        if await take_sample(f"{scenario.name} with {library}", runs[library]) is None:
+
+    async def last_sample(library: str, repetitions: Iterator[None], repeat: int = 1) -> Sample | None:
+        for _ in repetitions:
+            sample = await take_sample(f"{scenario.name} with {library}", runs[library], repeat)
+            if sample is None:
+                break
+        return sample
+
+    for library in order if scenario.warm_up or warm_up.is_needed else ():
+        # These samples are not counted: they warm up a JVM, imports and caches, and create parents.
+        if await last_sample(library, warm_up.until_settled()) is None:
             samples[library].append(None)
     for _ in range(rounds):
         for library in order:
             if None not in samples[library]:
-                name = f"{scenario.name} with {library}"
-                samples[library].append(await take_sample(name, runs[library], scenario.repeat))
+                samples[library].append(await last_sample(library, warm_up.until_valid(), scenario.repeat))
         order.reverse()
     rows = []
     for number, figure in enumerate(scenario.figures):

@@ -127,7 +127,7 @@ def main(argv: Sequence[str]) -> None:
     add_server_options(parser)
     options = parser.parse_args(argv)
     print(f"members  {'phase':28}{'requests':>9}{'bytes':>10}")
-    with chosen_server(options) as server:
+    with chosen_server(options, quick=True) as (server, _):  # counts need no warm JVM
         for count in options.counts:
             trio.run(_measure, server, count)
 

@@ -26,6 +26,7 @@ import trio
 import coord
 from benchmarks.harness.output import Figure, print_environment, print_table
 from benchmarks.harness.servers import installed, memory_of, standalone_server
+from benchmarks.harness.warm_up import WarmUp
 from coord.recipes import (
     BrokerInfo,
     BrokerRegistry,
@@ -238,7 +239,7 @@ async def measure(hosts: str, partitions: int, rounds: int, memory_before: int) 
     ]
 
 
-async def measure_reconnect(hosts: str, partitions: int, rounds: int) -> list[Figure]:
+async def measure_reconnect(hosts: str, warm_up: WarmUp, partitions: int, rounds: int) -> list[Figure]:
     """Cut the controller's connection at the moment when a broker fails."""
     relay = Relay(hosts)
     megabytes = []
@@ -261,6 +262,8 @@ async def measure_reconnect(hosts: str, partitions: int, rounds: int) -> list[Fi
             await _create_topics(Topics(zk), partitions)
             await stopwatch.time("setup", cluster.replace_controller, partial(_has_states, partitions))
             for broker_id in range(0, STRIDE * rounds, STRIDE):
+                for _ in warm_up.before_event():
+                    await Topics(zk).view()  # the reads with which a controller recovers on ZooKeeper
                 action = partial(fail_during_reconnect, broker_id)
                 await stopwatch.time("reconnect", action, partial(_leads_nothing, broker_id))
                 megabytes.append(relay.bytes / MEGABYTE)
@@ -275,8 +278,9 @@ async def measure_reconnect(hosts: str, partitions: int, rounds: int) -> list[Fi
 def _compare_reconnects(partitions: int, rounds: int) -> None:
     columns: dict[str, list[Figure]] = {}
     for flavour in installed():
-        with standalone_server(flavour) as hosts:
-            columns[flavour] = trio.run(measure_reconnect, hosts, partitions, rounds)
+        with standalone_server(flavour) as (hosts, warm_up):
+            figures = trio.run(measure_reconnect, hosts, warm_up, partitions, rounds)
+            columns[flavour] = [*figures, *warm_up.figures()]
     print_table(f"reconnect, {partitions:,} partitions", columns)
 
 
@@ -300,7 +304,7 @@ def main(argv: Sequence[str]) -> int:
     columns: dict[str, list[Figure]] = {}
     memory_before = memory_of(os.getpid())
     for size in sorted(options.partitions):  # ascending, because a process rarely returns memory
-        with standalone_server() as hosts:
+        with standalone_server() as (hosts, _):
             columns[f"{size:,}"] = trio.run(measure, hosts, size, options.rounds, memory_before)
     print_table(f"{BROKERS} brokers; partitions:", columns)
     return 0

@@ -2,7 +2,8 @@
 
 These are the two stacks between which a user chooses. Each has three members. Every contender is a process
 with one thread and one session, which is connected to a follower, either directly or through a relay that
-adds a network's delay. The stacks alternate, and their order is reversed between rounds.
+adds a network's delay. Both ensembles keep running. The load alternates between them once the JVMs are warm,
+and their order is reversed between rounds.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from threading import Barrier
 from typing import Final, NamedTuple
@@ -24,7 +25,8 @@ from kazoo.client import KazooClient
 
 from benchmarks.harness.delay import delayed
 from benchmarks.harness.output import Figure, print_environment, print_table
-from benchmarks.harness.servers import START_SECONDS, Ensemble, Flavour, installed
+from benchmarks.harness.servers import START_SECONDS, Ensemble, Flavour, installed, jvms_of
+from benchmarks.harness.warm_up import WarmUp
 from benchmarks.harness.wire import HOST, four_letter_word
 from coord import blocking
 
@@ -35,8 +37,6 @@ ROUND_TRIP_MS: Final = 2
 REQUEST_PAUSE_SECONDS: Final = 0.02
 REQUEST: Final = "a web request"
 REQUEST_WITHOUT_WAIT: Final = "wait_for_release=False"
-WARM_UP_RUNS: Final = 4
-"""A JVM needs some thousand requests to compile its code."""
 
 LockFactory = Callable[[str], AbstractContextManager[object]]
 
@@ -55,7 +55,10 @@ WORKLOADS: Final = (
     Workload("new paths", 1, new_paths=True),
     Workload("8 contenders", 8, work_seconds=0.001),
 )
-WARM_UP: Final = Workload("warm-up", 4, new_paths=True)
+WARM_UP: Final = (Workload("one path", 4), Workload("new paths", 4, new_paths=True))
+"""These send the same requests as `WORKLOADS`, but without pauses."""
+WARM_UP_FACTOR: Final = 3
+"""A run of the warm-up is this many times as long as one that is measured."""
 
 
 @contextmanager
@@ -71,6 +74,7 @@ def _lock_factory(flavour: Flavour, hosts: str, *, wait_for_release: bool = True
         yield client.Lock
     finally:
         client.stop()
+        client.close()
 
 
 def _contend(flavour: Flavour, hosts: str, workload: Workload, seconds: float, start: Barrier) -> int:
@@ -122,26 +126,56 @@ def _request_ms(flavour: Flavour, port: int, seconds: float, *, wait_for_release
     return statistics.median(times) * 1000
 
 
-def measure(flavour: Flavour, workloads: Sequence[Workload], seconds: float) -> dict[str, float]:
-    """Return the rate of each workload and the milliseconds of a request, on a new ensemble."""
-    figures = {}
-    with Ensemble.temporary(flavour, MEMBERS) as ensemble:
-        leader = ensemble.leader()
-        follower = next(member for member in ensemble.members if member is not leader)
-        print(four_letter_word(follower.port, "srvr").splitlines()[0], file=sys.stderr)
-        for _ in range(WARM_UP_RUNS):
-            _rate(flavour, follower.port, WARM_UP, seconds)
-        with delayed(follower.port, ROUND_TRIP_MS / 1000) as distant_port:
-            for workload in workloads:
-                figures[workload.name] = _rate(flavour, follower.port, workload, seconds)
-                distant_name = f"{workload.name}, {ROUND_TRIP_MS} ms away"
-                figures[distant_name] = _rate(flavour, distant_port, workload, seconds)
-            figures[REQUEST] = _request_ms(flavour, distant_port, seconds)
-            if flavour is Flavour.COORD:
-                figures[REQUEST_WITHOUT_WAIT] = _request_ms(
-                    flavour, distant_port, seconds, wait_for_release=False
-                )
-    return figures
+def _rows(flavour: Flavour, port: int, distant_port: int, seconds: float) -> dict[str, Callable[[], float]]:
+    """Return a function that measures each row of this stack, by the row's name."""
+    rows: dict[str, Callable[[], float]] = {}
+    for workload in WORKLOADS:
+        distant_name = f"{workload.name}, {ROUND_TRIP_MS} ms away"
+        rows[workload.name] = partial(_rate, flavour, port, workload, seconds)
+        rows[distant_name] = partial(_rate, flavour, distant_port, workload, seconds)
+    request = partial(_request_ms, flavour, distant_port, seconds)
+    rows[REQUEST] = request
+    if flavour is Flavour.COORD:
+        rows[REQUEST_WITHOUT_WAIT] = partial(request, wait_for_release=False)
+    return rows
+
+
+class Stack:
+    """An ensemble with its client library, and the results of the rounds so far."""
+
+    def __init__(
+        self, flavour: Flavour, seconds: float, exit_stack: ExitStack, *, quick: bool = False
+    ) -> None:
+        """Start the ensemble and its relay, which run until `exit_stack` closes, and warm them up."""
+        self._ensemble = exit_stack.enter_context(Ensemble.temporary(flavour, MEMBERS))
+        leader = self._ensemble.leader()
+        port = next(member.port for member in self._ensemble.members if member is not leader)
+        print(four_letter_word(port, "srvr").splitlines()[0], file=sys.stderr)
+        distant_port = exit_stack.enter_context(delayed(port, ROUND_TRIP_MS / 1000))
+        self._rows = _rows(flavour, port, distant_port, seconds)
+        self._results: dict[str, list[float]] = {name: [] for name in self._rows}
+
+        self._warm_up = WarmUp(jvms_of(self._ensemble.members), quick=quick)
+        self._warm_up.run_steady_load(self._ensemble.addresses)
+        for _ in self._warm_up.until_settled():
+            for workload in WARM_UP:
+                _rate(flavour, port, workload, WARM_UP_FACTOR * seconds)
+            self._ensemble.delete_all_znodes()
+
+    def measure_round(self) -> None:
+        for name, measure_row in self._rows.items():
+            for _ in self._warm_up.until_valid():
+                result = measure_row()
+            self._results[name].append(result)
+        self._ensemble.delete_all_znodes()  # kazoo leaves the parent of each lock behind
+
+    def medians(self) -> list[Figure]:
+        units = {REQUEST: "ms", REQUEST_WITHOUT_WAIT: "ms"}
+        medians = [
+            Figure(name, units.get(name, "per second"), statistics.median(results))
+            for name, results in self._results.items()
+        ]
+        return [*medians, *self._warm_up.figures()]
 
 
 def main(argv: Sequence[str]) -> int:
@@ -154,25 +188,27 @@ def main(argv: Sequence[str]) -> int:
     options = parser.parse_args(argv)
     if options.rounds < 1 or not options.seconds > 0:
         parser.error(f"--rounds and --seconds must be positive, got {options.rounds} and {options.seconds}")
-    order = installed()
-    if Flavour.ZOOKEEPER not in order:
+    if Flavour.ZOOKEEPER not in installed():
         parser.error("Apache ZooKeeper cannot run here: install Java, and Debian's package zookeeper")
     print_environment(" ".join([parser.prog, *argv]), ("coord", "kazoo", "trio"))
-    rounds: dict[Flavour, list[dict[str, float]]] = {flavour: [] for flavour in order}
-    for _ in range(options.rounds):
-        for flavour in order:
-            rounds[flavour].append(measure(flavour, WORKLOADS, options.seconds))
-        order.reverse()
-    print_table(
-        "lock", {"coord": _medians(rounds[Flavour.COORD]), "kazoo": _medians(rounds[Flavour.ZOOKEEPER])}
-    )
+    try:
+        print_table("lock", _compare(options.rounds, options.seconds))
+    except OSError as error:
+        print(f"benchmarks: {error}", file=sys.stderr)
+        return 1
     return 0
 
 
-def _medians(rounds: Sequence[dict[str, float]]) -> list[Figure]:
-    medians = {name: statistics.median(figures[name] for figures in rounds) for name in rounds[0]}
-    units = {REQUEST: "ms", REQUEST_WITHOUT_WAIT: "ms"}
-    return [Figure(name, units.get(name, "per second"), median) for name, median in medians.items()]
+def _compare(rounds: int, seconds: float) -> dict[str, list[Figure]]:
+    with ExitStack() as exit_stack:
+        ours = Stack(Flavour.COORD, seconds, exit_stack)
+        theirs = Stack(Flavour.ZOOKEEPER, seconds, exit_stack)
+        order = [ours, theirs]
+        for _ in range(rounds):
+            for stack in order:
+                stack.measure_round()
+            order.reverse()
+    return {"coord": ours.medians(), "kazoo": theirs.medians()}
 
 
 if __name__ == "__main__":

@@ -19,7 +19,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from benchmarks.report.tables import Data, by_encryption, not_ahead, with_figures
+from benchmarks.harness.warm_up import ColdJVMError
+from benchmarks.report.tables import Data, by_encryption, cold_rows, not_ahead, with_figures
 
 BENCHMARKS: Final = Path(__file__).parents[1]
 DATA: Final = BENCHMARKS / "data"
@@ -33,8 +34,15 @@ TLS_DOCUMENTS: Final = (BENCHMARKS / "server.md",)
 
 def read(directory: Path) -> tuple[dict[str, Data], dict[str, Data]]:
     """The stored data by the headings of their tables, and those of clients with TLS. Raises `OSError`."""
-    runs = {heading: json.loads((directory / name).read_text("utf-8")) for heading, name in FILES.items()}
-    return runs, by_encryption(json.loads((directory / TLS_FILE).read_text("utf-8")))
+    runs = {heading: _read_warm_run(directory / name) for heading, name in FILES.items()}
+    return runs, by_encryption(_read_warm_run(directory / TLS_FILE))
+
+
+def _read_warm_run(file: Path) -> Data:
+    data: Data = json.loads(file.read_text("utf-8"))
+    if rows := cold_rows(data):
+        raise ColdJVMError(f"expected the results of a warm JVM, but {file} has none for {', '.join(rows)}")
+    return data
 
 
 def main(argv: Sequence[str]) -> int:
@@ -52,7 +60,10 @@ def main(argv: Sequence[str]) -> int:
     try:
         runs, tls = read(options.data)
     except OSError as error:
-        print(f"benchmarks: {error}: python -m benchmarks.server --json writes it", file=sys.stderr)
+        print(
+            f"benchmarks: {error}: run python -m benchmarks.server --json FILE, without --quick",
+            file=sys.stderr,
+        )
         return 1
     for document in options.documents:
         document.write_text(with_figures(document.read_text("utf-8"), runs), encoding="utf-8")

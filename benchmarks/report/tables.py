@@ -16,7 +16,8 @@ from statistics import median
 from typing import Any, Final
 
 from benchmarks.harness.servers import Flavour
-from benchmarks.server.measure import TLS
+from benchmarks.harness.warm_up import COMPILER_SHARE_MAX
+from benchmarks.server.measure import FAILOVER, TLS
 
 Data = Mapping[str, Any]
 """The JSON output of one run of `benchmarks.server`."""
@@ -28,6 +29,20 @@ _FOOTPRINT: Final = {
     "memory_bytes": "memory",
     "failover_seconds": "failover time",
 }
+
+
+def cold_rows(data: Data) -> list[str]:
+    """Return the titles of ZooKeeper's rows that lack a low compiler share for one of their measurements."""
+    side = data["sides"].get(Flavour.ZOOKEEPER)
+    if side is None:
+        return []
+    shares = side.get("compiler_shares", {})
+    measurements = side["rates"] | {FAILOVER: side["failover_seconds"]}
+    return [
+        title
+        for title, values in measurements.items()
+        if sum(share <= COMPILER_SHARE_MAX for share in shares.get(title, ())) < len(values)
+    ]
 
 
 def by_encryption(data: Data) -> dict[str, Data]:
@@ -67,7 +82,7 @@ def figures(runs: Mapping[str, Data], *, footprint: bool = True) -> str:
     if footprint:
         parts.append(_footprint_table(runs))
 
-    return "\n".join([*parts, f"{source(runs)}.{_background_load(runs)}\n"])
+    return "\n".join([*parts, f"{source(runs)}.{_background_load(runs)}{_compilation(runs)}\n"])
 
 
 def source(runs: Mapping[str, Data]) -> str:
@@ -87,6 +102,15 @@ def _background_load(runs: Mapping[str, Data]) -> str:
     typical = round(100 * median(shares))
     highest = round(100 * max(shares))
     return f" The CPU share of other programs had a median of {typical} % and a maximum of {highest} %."
+
+
+def _compilation(runs: Mapping[str, Data]) -> str:
+    """State the highest compiler share. Return "" if no JVM was measured."""
+    sides = [side for data in runs.values() for side in data["sides"].values()]
+    shares = [share for side in sides for row in side.get("compiler_shares", {}).values() for share in row]
+    if not shares:
+        return ""
+    return f" The compiler threads used at most {100 * max(shares):.1f} % of a JVM's CPU time."
 
 
 def _table(heading: str, data: Data) -> str:

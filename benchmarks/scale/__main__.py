@@ -1,7 +1,7 @@
 """``python -m benchmarks.scale``: compares coord with Apache ZooKeeper at large sizes.
 
 Each entry of `PARTS` is a generator that starts its own servers in a temporary directory and yields figures.
-Each part runs once for each server implementation.
+Each part runs for one server implementation after the other, and is repeated until a JVM is warm.
 
 Synopsis::
 
@@ -21,6 +21,7 @@ from typing import Final
 
 from benchmarks.harness.output import Figure, print_environment, print_table
 from benchmarks.harness.servers import Flavour, installed
+from benchmarks.harness.warm_up import COMPILER_SHARE, ColdJVMError
 from benchmarks.scale import clients, members, readers, regions, sizes, znodes
 
 Part = Callable[[Flavour, Path, argparse.Namespace], Iterator[Figure]]
@@ -90,9 +91,12 @@ def main(argv: Sequence[str]) -> int:
     flavours = [flavour for flavour in installed() if options.only in (None, flavour)]
     for name in options.parts or PARTS:
         title, part = PARTS[name]
-        print_table(
-            title.format(options), {flavour: _measure(part, flavour, options) for flavour in flavours}
-        )
+        try:
+            columns = {flavour.value: _measure(part, flavour, options) for flavour in flavours}
+        except ColdJVMError as error:
+            print(f"benchmarks: {error}", file=sys.stderr)
+            return 1
+        print_table(title.format(options), columns)
     return 0
 
 
@@ -102,9 +106,12 @@ def _measure(part: Part, flavour: Flavour, options: argparse.Namespace) -> list[
     with tempfile.TemporaryDirectory(prefix="scale-") as directory:
         try:
             figures.extend(part(flavour, Path(directory), options))
+        except ColdJVMError:
+            raise
         except OSError as failure:
             print(f"{flavour}: {failure}", file=sys.stderr)
-    return figures
+    shares = sorted(figure for figure in figures if figure.name == COMPILER_SHARE)
+    return [figure for figure in figures if figure not in shares] + shares[-1:]
 
 
 def _parser() -> argparse.ArgumentParser:

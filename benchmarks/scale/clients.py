@@ -11,6 +11,7 @@ import selectors
 import socket
 import time
 from collections.abc import Iterator
+from functools import partial
 from itertools import cycle
 from pathlib import Path
 from statistics import median
@@ -23,6 +24,7 @@ import coord
 from benchmarks.harness.output import Figure
 from benchmarks.harness.servers import Flavour, Member, scale_servers
 from benchmarks.harness.wire import (
+    CLOSE,
     PING_FRAME,
     Connection,
     ReplyParser,
@@ -34,6 +36,7 @@ from benchmarks.harness.wire import (
     frame,
     set_data,
 )
+from benchmarks.scale.repetition import warm_figures
 from coord.recipes import Lock
 
 TIMEOUTS_MS: Final = (30_000, 6_000)
@@ -45,23 +48,31 @@ POLL_SECONDS: Final = 0.05
 def idle_sessions(flavour: Flavour, directory: Path, sessions: int, seconds: float) -> Iterator[Figure]:
     for timeout_ms in TIMEOUTS_MS:
         with scale_servers(flavour, 1, directory / str(timeout_ms)) as (server,):
-            empty, began = server.memory_bytes(), time.monotonic()
-            with IdleSessions(server.address, sessions, timeout_ms=timeout_ms) as idle:
-                opened = time.monotonic() - began
-                idle.keep_alive(min(timeout_ms / 3000, seconds))  # a first round, which is not counted
-                cpu, began = server.cpu_seconds(), time.monotonic()
-                idle.keep_alive(seconds)
-                share = (server.cpu_seconds() - cpu) / (time.monotonic() - began)
-                timeout = f"timeout {timeout_ms // 1000} s"
-                yield Figure(f"CPU of the server, {timeout}", "% of a core", share * 100)
-                if timeout_ms == TIMEOUTS_MS[0]:
-                    yield Figure("memory", "kB/session", (server.memory_bytes() - empty) / sessions / 1000)
-                    yield Figure("sessions opened", "/s", sessions / opened)
+            yield from warm_figures([server], partial(_idle_sessions, server, sessions, timeout_ms, seconds))
+
+
+def _idle_sessions(server: Member, sessions: int, timeout_ms: int, seconds: float) -> Iterator[Figure]:
+    empty, began = server.memory_bytes(), time.monotonic()
+    with IdleSessions(server.address, sessions, timeout_ms=timeout_ms) as idle:
+        opened = time.monotonic() - began
+        idle.keep_alive(min(timeout_ms / 3000, seconds))  # a first round, which is not counted
+        cpu, began = server.cpu_seconds(), time.monotonic()
+        idle.keep_alive(seconds)
+        share = (server.cpu_seconds() - cpu) / (time.monotonic() - began)
+        timeout = f"timeout {timeout_ms // 1000} s"
+        yield Figure(f"CPU of the server, {timeout}", "% of a core", share * 100)
+        if timeout_ms == TIMEOUTS_MS[0]:
+            yield Figure("memory", "kB/session", (server.memory_bytes() - empty) / sessions / 1000)
+            yield Figure("sessions opened", "/s", sessions / opened)
 
 
 def watches(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
+    with scale_servers(flavour, 1, directory) as (server,):
+        yield from warm_figures([server], partial(_watches, server, count))
+
+
+def _watches(server: Member, count: int) -> Iterator[Figure]:
     with (
-        scale_servers(flavour, 1, directory) as (server,),
         Connection(server.address) as writer,
         IdleSessions(server.address, count, timeout_ms=30_000) as idle,
     ):
@@ -80,7 +91,11 @@ def watches(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
 
 def lock_queue(flavour: Flavour, directory: Path, waiters: int) -> Iterator[Figure]:
     with scale_servers(flavour, 1, directory) as (server,):
-        joining, passing, cpu = trio.run(_queue_for_lock, server, waiters)
+        yield from warm_figures([server], partial(_lock_queue, server, waiters))
+
+
+def _lock_queue(server: Member, waiters: int) -> Iterator[Figure]:
+    joining, passing, cpu = trio.run(_queue_for_lock, server, waiters)
     yield Figure("all are queued", "s", joining)
     yield Figure("the queue drains", "s", passing)
     yield Figure("handovers", "/s", waiters / passing)
@@ -205,6 +220,13 @@ class IdleSessions:
     def _poll(self, timeout: float) -> int:
         return sum(key.data.receive() for key, _ in self._selector.select(timeout))
 
+    def _close_sessions(self) -> None:
+        """Sessions that were left to expire would disturb a repetition."""
+        for connection in self._connections:
+            connection.socket.sendall(frame(1, CLOSE))
+        for connection in self._connections:
+            connection.socket.recv(RECEIVE_BYTES)
+
     def close(self) -> None:
         for connection in self._connections:
             connection.socket.close()
@@ -216,4 +238,8 @@ class IdleSessions:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.close()
+        try:
+            if error is None:
+                self._close_sessions()
+        finally:
+            self.close()

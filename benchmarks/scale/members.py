@@ -9,12 +9,14 @@ from __future__ import annotations
 import selectors
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from benchmarks.harness.output import Figure
-from benchmarks.harness.servers import Flavour, scale_servers
+from benchmarks.harness.servers import Flavour, Member, scale_servers
 from benchmarks.harness.wire import Connection, Request, ServerError, create, frame, get_data, set_data
+from benchmarks.scale.repetition import warm_figures
 from coord.operating.commands.ensemble import free_ports
 
 ENSEMBLES: Final = ((1, 0, False), (3, 0, False), (5, 0, False), (7, 0, False), (3, 4, False), (3, 4, True))
@@ -32,26 +34,30 @@ def measure(flavour: Flavour, directory: Path, seconds: float, members_max: int)
         config = {"observerMasterPort": str(free_ports([0])[0])} if observer_masters else {}
         count, subdirectory = voters + observers, directory / name.replace(" ", "")
         with scale_servers(flavour, count, subdirectory, config, observers=observers) as members:
-            leader = next(member for member in members if member.is_leader())
-            paths = [f"/flood-{number}" for number in range(max(CONNECTIONS, count))]
-            with Connection(members[0].address) as connection:
-                for path in paths:
-                    connection.call(create(path, DATA))
-            addresses = [member.address for member in members]
-            reads = [get_data(path) for path in paths]
-            writes = [set_data(path, DATA) for path in paths]
-            for kind, requests in (("reads", reads), ("writes", writes)):
-                saturate(addresses, requests, seconds / 3)  # warms up; not counted
-                cpu, began = sum(member.cpu_seconds() for member in members), time.monotonic()
-                leader_cpu = leader.cpu_seconds()
-                rate = saturate(addresses, requests, seconds)
-                elapsed = time.monotonic() - began
-                spent = sum(member.cpu_seconds() for member in members) - cpu
-                leader_cpu, unit = leader.cpu_seconds() - leader_cpu, f"us/{kind[:-1]}"
-                yield Figure(f"{name}: {kind}", "/s", rate)
-                yield Figure(f"{name}: CPU of all members", unit, spent / (rate * elapsed) * 1e6)
-                if kind == "writes":
-                    yield Figure(f"{name}: CPU of the leader", unit, leader_cpu / (rate * elapsed) * 1e6)
+            yield from warm_figures(members, partial(_throughput, name, members, seconds))
+
+
+def _throughput(name: str, members: Sequence[Member], seconds: float) -> Iterator[Figure]:
+    leader = next(member for member in members if member.is_leader())
+    paths = [f"/flood-{number}" for number in range(max(CONNECTIONS, len(members)))]
+    with Connection(members[0].address) as connection:
+        for path in paths:
+            connection.call(create(path, DATA))
+    addresses = [member.address for member in members]
+    reads = [get_data(path) for path in paths]
+    writes = [set_data(path, DATA) for path in paths]
+    for kind, requests in (("reads", reads), ("writes", writes)):
+        saturate(addresses, requests, seconds / 3)  # warms up; not counted
+        cpu, began = sum(member.cpu_seconds() for member in members), time.monotonic()
+        leader_cpu = leader.cpu_seconds()
+        rate = saturate(addresses, requests, seconds)
+        elapsed = time.monotonic() - began
+        spent = sum(member.cpu_seconds() for member in members) - cpu
+        leader_cpu, unit = leader.cpu_seconds() - leader_cpu, f"us/{kind[:-1]}"
+        yield Figure(f"{name}: {kind}", "/s", rate)
+        yield Figure(f"{name}: CPU of all members", unit, spent / (rate * elapsed) * 1e6)
+        if kind == "writes":
+            yield Figure(f"{name}: CPU of the leader", unit, leader_cpu / (rate * elapsed) * 1e6)
 
 
 # -- the load --------------------------------------------------------------------------------------

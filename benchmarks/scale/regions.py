@@ -24,8 +24,10 @@ from types import TracebackType
 from typing import Final, Self
 
 from benchmarks.harness.output import Figure
-from benchmarks.harness.servers import START_SECONDS, Flavour, Member, make_directory
+from benchmarks.harness.servers import START_SECONDS, Flavour, Member, jvms_of, make_directory
+from benchmarks.harness.warm_up import WarmUp
 from benchmarks.harness.wire import Connection, create, four_letter_word, get_data, set_data, sync
+from coord import NodeExists
 from coord.wire.server_status import parse_status
 
 # -- the simulated network -------------------------------------------------------------------------
@@ -133,6 +135,9 @@ VOTERS: Final = 3
 DELAY_SECONDS: Final = 0.02
 REPETITIONS: Final = 30
 PORT: Final = 2181
+WARM_UP: Final = "--warm-up"
+WARM_UP_REPETITIONS: Final = 5000
+WARM_UP_WINDOW: Final = 300
 
 
 def measure(flavour: Flavour, directory: Path) -> Iterator[Figure]:
@@ -143,7 +148,12 @@ def measure(flavour: Flavour, directory: Path) -> Iterator[Figure]:
         try:
             for member in members:
                 member.start()
-            results = [_run_client(regions, number) for number in range(VOTERS + 1)]
+            warm_up = WarmUp(jvms_of(members))
+            _run_client(regions, 0)  # this waits until the members run
+            for _ in warm_up.until_settled():
+                _run_clients(regions, WARM_UP)
+            for _ in warm_up.until_valid():
+                results = _run_clients(regions)
         finally:
             for member in members:
                 member.kill()
@@ -151,6 +161,7 @@ def measure(flavour: Flavour, directory: Path) -> Iterator[Figure]:
         times = next(latencies for mode, latencies in results if mode == role)
         for kind, seconds in times.items():
             yield Figure(f"{kind}, client of the {role}", "ms", seconds * 1000)
+    yield from warm_up.figures()
 
 
 def _member(flavour: Flavour, directory: Path, regions: Regions, number: int) -> Member:
@@ -165,21 +176,30 @@ def _member(flavour: Flavour, directory: Path, regions: Regions, number: int) ->
     return Member(flavour, subdirectory, PORT, prefix=regions.inside(number))
 
 
-def _run_client(regions: Regions, region: int) -> tuple[str, dict[str, float]]:
+def _run_clients(regions: Regions, *options: str) -> list[tuple[str, dict[str, float]]]:
+    return [_run_client(regions, region, *options) for region in range(VOTERS + 1)]
+
+
+def _run_client(regions: Regions, region: int, *options: str) -> tuple[str, dict[str, float]]:
     """Run the client of this region. Return its server's role, and the times that it has measured."""
     command = [*regions.inside(region), sys.executable, "-m", "benchmarks.scale.regions"]
-    done = subprocess.run([*command, regions.address(region)], capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [*command, regions.address(region), *options], capture_output=True, text=True, check=False
+    )
     if done.returncode:
         raise OSError(f"the client in region {region} failed: {done.stderr.strip()}")
     mode, times = json.loads(done.stdout)
     return mode, times
 
 
-def main(host: str) -> None:
+def main(host: str, *, warm_up: bool) -> None:
     """Measure as a client of the server at `host`, and print its role and the medians in seconds."""
     path = f"/{host}"
     with _connected(host) as connection:
-        connection.call(create(path))
+        connection.call(create(path), allowed=(NodeExists.code,))
+        if warm_up:
+            for request in (set_data(path, b"x"), sync(path), get_data(path)):
+                list(connection.pipeline([request] * WARM_UP_REPETITIONS, WARM_UP_WINDOW))
         sync_and_read = [sync(path), get_data(path)]
         times = {
             "write": _median(lambda: connection.call(set_data(path, b"x"))),
@@ -210,6 +230,6 @@ def _median(action: Callable[[], object]) -> float:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
+    if len(sys.argv) < 2:
         sys.exit("This module is one client of the benchmark. Run: python -m benchmarks.scale regions")
-    main(sys.argv[1])
+    main(sys.argv[1], warm_up=WARM_UP in sys.argv)

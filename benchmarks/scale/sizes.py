@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -29,6 +30,7 @@ from benchmarks.harness.wire import (
     set_data,
     sync,
 )
+from benchmarks.scale.repetition import warm_figures
 from benchmarks.scale.znodes import READ_SECONDS
 from coord.recipes import Lock
 from coord.wire.records import ChildrenPageRequest, Op
@@ -44,17 +46,21 @@ _POSITION_BYTES: Final = 16
 def children(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
     """Create the children of one znode, and list them."""
     with scale_servers(flavour, 1, directory) as (server,):
-        with Connection(server.address) as connection:
-            _make_parents(connection)
-            tenth = count // 10
-            yield Figure("created, the first tenth", "/s", tenth / _create(connection, 0, tenth))
-            _create(connection, tenth, count - tenth)
-            yield Figure("created, the last tenth", "/s", tenth / _create(connection, count - tenth, count))
-        yield from _with_reader(
-            server, "all names in one reply", lambda connection: connection.call(get_children("/p"))
-        )
-        if flavour == Flavour.COORD:
-            yield from _with_reader(server, f"all names in pages of {PAGE}", _list_in_pages)
+        yield from warm_figures([server], partial(_children, server, count))
+
+
+def _children(server: Member, count: int) -> Iterator[Figure]:
+    with Connection(server.address) as connection:
+        _make_parents(connection)
+        tenth = count // 10
+        yield Figure("created, the first tenth", "/s", tenth / _create(connection, 0, tenth))
+        _create(connection, tenth, count - tenth)
+        yield Figure("created, the last tenth", "/s", tenth / _create(connection, count - tenth, count))
+    yield from _with_reader(
+        server, "all names in one reply", lambda connection: connection.call(get_children("/p"))
+    )
+    if server.flavour == Flavour.COORD:
+        yield from _with_reader(server, f"all names in pages of {PAGE}", _list_in_pages)
 
 
 def _make_parents(connection: Connection) -> None:
@@ -116,31 +122,39 @@ def _longest_read(connection: Connection, until: Callable[[], bool]) -> float:
 def ephemerals(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
     """End a session with many ephemeral znodes, in an ensemble of three."""
     with scale_servers(flavour, 3, directory) as members:
-        with Connection(members[0].address, timeout_ms=TIMEOUT_MS) as owner:
-            _make_parents(owner)
-            yield Figure("created", "/s", count / _create(owner, 0, count, ephemeral=True))
-            remaining: list[int] = []
+        yield from warm_figures(members, partial(_ephemerals, members, count))
 
-            def end(connection: Connection) -> None:
-                owner.call(CLOSE)
-                connection.call(sync("/p"))
-                remaining.append(int.from_bytes(connection.call(get_children("/p")).body[:4]))
 
-            yield from _with_reader(members[-1], "the session ends", end)
-        yield Figure("ephemerals left", "", remaining[0])
-        if flavour == Flavour.COORD:
-            elected = sum(member.log().count("elected to lead") for member in members)
-            yield Figure("changes of the leader", "", elected - 1)
+def _ephemerals(members: Sequence[Member], count: int) -> Iterator[Figure]:
+    with Connection(members[0].address, timeout_ms=TIMEOUT_MS) as owner:
+        _make_parents(owner)
+        yield Figure("created", "/s", count / _create(owner, 0, count, ephemeral=True))
+        remaining: list[int] = []
+
+        def end(connection: Connection) -> None:
+            owner.call(CLOSE)
+            connection.call(sync("/p"))
+            remaining.append(int.from_bytes(connection.call(get_children("/p")).body[:4]))
+
+        yield from _with_reader(members[-1], "the session ends", end)
+    yield Figure("ephemerals left", "", remaining[0])
+    if members[0].flavour == Flavour.COORD:
+        elected = sum(member.log().count("elected to lead") for member in members)
+        yield Figure("changes of the leader", "", elected - 1)
 
 
 def locks(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
     """Hold many locks in one client."""
     with scale_servers(flavour, 1, directory) as (server,):
-        for held_count in (count // 10, count):
-            taking, releasing, memory = trio.run(_hold, server, held_count)
-            yield Figure(f"{held_count:,} locks taken", "us/lock", taking / held_count * 1e6)
-            yield Figure(f"{held_count:,} locks released", "us/lock", releasing / held_count * 1e6)
-            yield Figure(f"{held_count:,} locks: memory of the client", "kB/lock", memory / held_count / 1000)
+        yield from warm_figures([server], partial(_locks, server, count))
+
+
+def _locks(server: Member, count: int) -> Iterator[Figure]:
+    for held_count in (count // 10, count):
+        taking, releasing, memory = trio.run(_hold, server, held_count)
+        yield Figure(f"{held_count:,} locks taken", "us/lock", taking / held_count * 1e6)
+        yield Figure(f"{held_count:,} locks released", "us/lock", releasing / held_count * 1e6)
+        yield Figure(f"{held_count:,} locks: memory of the client", "kB/lock", memory / held_count / 1000)
 
 
 async def _hold(server: Member, count: int) -> tuple[float, float, int]:
@@ -169,19 +183,23 @@ async def _hold(server: Member, count: int) -> tuple[float, float, int]:
 def values(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
     """Write and read values of a megabyte."""
     with scale_servers(flavour, 1, directory) as (server,):
-        empty = server.memory_bytes()
-        with Connection(server.address) as connection:
-            _make_parents(connection)
-            began = time.monotonic()
-            for number in range(count):
-                connection.call(create(f"/{number}", VALUE))
-            yield Figure("written", "MB/s", count / (time.monotonic() - began))
-            yield Figure("memory of the server", "MB each", (server.memory_bytes() - empty) / count / 1e6)
-            began = time.monotonic()
-            for number in range(count):
-                connection.call(get_data(f"/{number}"))
-            yield Figure("read", "MB/s", count / (time.monotonic() - began))
-        yield from _rewrite(server, count)
+        yield from warm_figures([server], partial(_values, server, count))
+
+
+def _values(server: Member, count: int) -> Iterator[Figure]:
+    empty = server.memory_bytes()
+    with Connection(server.address) as connection:
+        _make_parents(connection)
+        began = time.monotonic()
+        for number in range(count):
+            connection.call(create(f"/{number}", VALUE))
+        yield Figure("written", "MB/s", count / (time.monotonic() - began))
+        yield Figure("memory of the server", "MB each", (server.memory_bytes() - empty) / count / 1e6)
+        began = time.monotonic()
+        for number in range(count):
+            connection.call(get_data(f"/{number}"))
+        yield Figure("read", "MB/s", count / (time.monotonic() - began))
+    yield from _rewrite(server, count)
 
 
 def _rewrite(server: Member, count: int) -> Iterator[Figure]:

@@ -31,7 +31,8 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.harness.output import Figure
-from benchmarks.harness.servers import Flavour, scale_servers
+from benchmarks.harness.servers import Flavour, jvms_of, scale_servers
+from benchmarks.harness.warm_up import WarmUp
 from benchmarks.harness.wire import (
     HOST,
     NEW_SESSION,
@@ -228,14 +229,20 @@ def storm(
     with scale_servers(flavour, members, directory) as servers, ExitStack() as stack:
         server = servers[0]
         addresses = [member.address for member in servers]
+        warm_up = WarmUp(jvms_of(servers))
+        warm_up.run_steady_load(addresses)
         clients = Storm(addresses, size, _create_znodes(server.address, watches))
         stack.callback(clients.disconnect_all)
         command = [sys.executable, "-m", "benchmarks.scale.storm", "--probe", str(server.address[1])]
         prober = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         stack.enter_context(prober)
-        yield Figure("sessions opened, 50 at a time", "s", clients.connect_all(50))
+        clients.connect_all(50)
         if writer:
             stack.enter_context(_writing(server.address[1]))
+        for _ in warm_up.before_event():
+            clients.disconnect_all()
+            clients.connect_all(50)
+        clients.retries = 0
         _latencies(prober)
         time.sleep(2)
         yield from _latency_figures("before", _latencies(prober))
@@ -250,6 +257,7 @@ def storm(
             yield Figure("the writer's transactions meanwhile", "/s", rate)
         yield Figure("sessions lost", "", float(clients.lost))
         yield Figure("connections tried again", "", float(clients.retries))
+        yield from warm_up.figures()
         prober.communicate("\n")
 
 

@@ -1,11 +1,11 @@
 """Measures one server with many znodes: loading, memory, snapshots, garbage collection and restarts.
 
-Each measurement needs the state that the previous one left. The znodes are spread over many parents, and are
-created by multi requests on one connection.
+The znodes are spread over many parents, and are created by multi requests on one connection. The load is
+timed on a server of its own, so that its warm-up does not lengthen the log that a restart replays.
 
 - Memory is resident memory, minus that of the empty server.
-- With the default ``snapCount``, no snapshot is due while loading. The server is then restarted with a small
-  value, so that the probe's writes trigger back-to-back snapshots.
+- No snapshot is due while loading. The server is then restarted with a small ``snapCount``, so
+  that the probe's writes trigger back-to-back snapshots.
 - A restart is timed from ``kill -9`` until a session opens and the last znode is read.
 """
 
@@ -15,6 +15,7 @@ import re
 import select
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from statistics import quantiles
 from types import TracebackType
@@ -23,6 +24,7 @@ from typing import Final, NamedTuple, Self
 from benchmarks.harness.output import Figure
 from benchmarks.harness.servers import START_SECONDS, Flavour, Member, scale_servers
 from benchmarks.harness.wire import Connection, Request, create, create_many, get_data, set_data
+from benchmarks.scale.repetition import warm_figures
 
 PER_MULTI: Final = 100
 MULTIS_WINDOW: Final = 20
@@ -32,29 +34,40 @@ DATA: Final = bytes(100)
 PROBE_SECONDS_MAX: Final = 120.0
 """The timeout for a million znodes. It grows with the number of znodes, like that of a restart."""
 SNAPSHOTS: Final = 2
+NO_SNAPSHOTS: Final = {"snapCount": "1000000000", "snapSizeLimitInKb": "1000000000"}
 _SNAPSHOT_LOGGED: Final = re.compile(r"snapshot written|Snapshot taken in")
 """Matches the line that either server logs when a snapshot is complete."""
 
 
 def measure(flavour: Flavour, directory: Path, znodes: int, seconds: float) -> Iterator[Figure]:
     """The figures, as they are measured."""
-    with scale_servers(flavour, 1, directory) as (server,):
+    with scale_servers(flavour, 1, directory / "load", NO_SNAPSHOTS) as (server,):
+        yield from warm_figures([server], partial(_timed_load, server, znodes, seconds))
+    with scale_servers(flavour, 1, directory / "restarts") as (server,):
         empty = server.memory_bytes()
-        began, cpu = time.monotonic(), server.cpu_seconds()
         with Connection(server.address) as connection:
             _load(connection, znodes)
-        yield Figure("load, multis of 100", "znodes/s", znodes / (time.monotonic() - began))
-        yield Figure("CPU of the load", "us/znode", (server.cpu_seconds() - cpu) / znodes * 1e6)
-        yield Figure("memory after the load", "bytes/znode", (server.memory_bytes() - empty) / znodes)
-        with Probe(server.address, path_of(0), path_of(1)) as baseline:
-            until = time.monotonic() + seconds
-            baseline.run(until=lambda: time.monotonic() >= until)
-        yield from _pauses(server, "load", began)
-
         server.configure(f"snapCount={max(2, int(seconds / WRITE_SECONDS / 2))}")
         yield from _restart(server, znodes, empty, "the log")
-        yield from _snapshots(server, baseline, PROBE_SECONDS_MAX * _timeout_factor(znodes))
+        snapshots = partial(_snapshots, server, PROBE_SECONDS_MAX * _timeout_factor(znodes))
+        yield from warm_figures([server], snapshots, keep_znodes=True)
         yield from _restart(server, znodes, empty, "snapshot and log")
+
+
+def _timed_load(server: Member, znodes: int, seconds: float) -> Iterator[Figure]:
+    empty = server.memory_bytes()
+    began, cpu = time.monotonic(), server.cpu_seconds()
+    with Connection(server.address) as connection:
+        _load(connection, znodes)
+    yield Figure("load, multis of 100", "znodes/s", znodes / (time.monotonic() - began))
+    yield Figure("CPU of the load", "us/znode", (server.cpu_seconds() - cpu) / znodes * 1e6)
+    yield Figure("memory after the load", "bytes/znode", (server.memory_bytes() - empty) / znodes)
+    with Probe(server.address, path_of(0), path_of(1)) as probe:
+        until = time.monotonic() + seconds
+        probe.run(until=lambda: time.monotonic() >= until)
+    for kind, latencies in (("read", probe.reads), ("write", probe.writes)):
+        yield Figure(f"{kind}, p99, no snapshot", "ms", p99(latencies) * 1000)
+    yield from _pauses(server, "load", began)
 
 
 def _load(connection: Connection, znodes: int) -> None:
@@ -93,22 +106,15 @@ def _timeout_factor(znodes: int) -> float:
     return max(1.0, znodes / 1_000_000)
 
 
-def _snapshots(server: Member, baseline: Probe, seconds: float) -> Iterator[Figure]:
+def _snapshots(server: Member, seconds: float) -> Iterator[Figure]:
     with Probe(server.address, path_of(0), path_of(1)) as during:
         made, began = _snapshots_made(server), time.monotonic()
         during.run(until=_throttled(lambda: _snapshots_made(server) >= made + SNAPSHOTS, began + seconds))
     yield Figure("back-to-back snapshots", "s each", (time.monotonic() - began) / SNAPSHOTS)
-    yield from _latency_figures((baseline.reads, baseline.writes), (during.reads, during.writes))
+    for kind, latencies in (("read", during.reads), ("write", during.writes)):
+        yield Figure(f"{kind}, p99, while one is made", "ms", p99(latencies) * 1000)
+        yield Figure(f"{kind}, longest, while one is made", "ms", worst(latencies) * 1000)
     yield from _pauses(server, "snapshots", began)
-
-
-def _latency_figures(
-    baseline: tuple[list[Latency], ...], during: tuple[list[Latency], ...]
-) -> Iterator[Figure]:
-    for kind, before, meanwhile in zip(("read", "write"), baseline, during, strict=True):
-        yield Figure(f"{kind}, p99, no snapshot", "ms", p99(before) * 1000)
-        yield Figure(f"{kind}, p99, while one is made", "ms", p99(meanwhile) * 1000)
-        yield Figure(f"{kind}, longest, while one is made", "ms", worst(meanwhile) * 1000)
 
 
 def _snapshots_made(server: Member) -> int:

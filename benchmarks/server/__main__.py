@@ -26,10 +26,11 @@ from typing import Final
 from benchmarks.harness.java import missing_zookeeper
 from benchmarks.harness.output import machine, versions
 from benchmarks.harness.servers import JAVA_OPTIONS, Flavour
+from benchmarks.harness.warm_up import describe_shares
 from benchmarks.server.measure import Results, add_load_options, chosen_loads, measure, with_tls
 
 ROUNDS: Final = 5
-KILLS: Final = 10
+KILLS: Final = 5
 
 
 def main(argv: Sequence[str]) -> int:
@@ -40,10 +41,13 @@ def main(argv: Sequence[str]) -> int:
         rows = with_tls(row for row in rows if row.operation in ("get", "set"))
     load = os.getloadavg()[0]
     try:
-        sides, names = measure(kinds, options.members, options.rounds, rows, options.kills, options.tries)
+        sides, names = measure(
+            kinds, options.members, options.rounds, rows, options.kills, options.tries, quick=options.quick
+        )
     except OSError as error:
         print(f"benchmarks: {error}", file=sys.stderr)
         return 1
+    shares = [share for side in sides.values() for row in side.compiler_shares.values() for share in row]
     facts = {
         "command": " ".join(["python -m benchmarks.server", *argv]),
         "date": datetime.now(UTC).date().isoformat(),
@@ -52,6 +56,7 @@ def main(argv: Sequence[str]) -> int:
         "load": f"{load:.1f} before the first round",
         "members": str(options.members),
         "rounds": f"the median of {options.rounds}, the servers taking turns",
+        "warm-up": describe_shares(shares, quick=options.quick),
     }
     show(sides, facts)
     if not options.alone and (reason := missing_zookeeper()):

@@ -3,8 +3,9 @@
 A `Row` is one workload, and one row of the result table. The C program ``load.c`` generates the load. It is
 compiled when the benchmark starts.
 
-- The servers alternate and never run at the same time, so that drift in the machine's speed affects both.
-- Each round starts new processes with empty data directories, and warms them up first.
+- Both ensembles keep running and get the same requests. The load alternates between them, so that drift in
+  the machine's speed affects both.
+- Only the startup is measured cold. `WarmUp` checks every other measurement of a JVM.
 - Each result is the median of the rounds. Any failed request aborts the benchmark.
 - Other programs slow the two servers down unequally. Their CPU share is recorded with each row, and
   ``--tries`` repeats a row if that share is high.
@@ -20,22 +21,25 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from itertools import cycle
+from itertools import cycle, product
 from pathlib import Path
 from typing import Final
 
 import coord
 from benchmarks.harness.java import make_key_store
 from benchmarks.harness.sample import Counters
-from benchmarks.harness.servers import Ensemble, Flavour, Member, installed
+from benchmarks.harness.servers import Ensemble, Flavour, Member, installed, jvms_of, side_by_side
+from benchmarks.harness.warm_up import WarmUp, steady_load
 from benchmarks.harness.wire import HOST, NEW_SESSION, Connection, Session, create, set_data
 
 SOURCE: Final = Path(__file__).with_name("load.c")
 LOAD_SECONDS: Final = 300.0
 TLS: Final = ", TLS"
 """The suffix of the title of a row that uses TLS."""
+FAILOVER: Final = "failover"
 QUIET: Final = 0.05
 """A row is not repeated if other programs used less than this share of the CPU."""
 QUICK: Final = 10
@@ -59,16 +63,15 @@ class Row:
 
 
 ROWS: Final = (
-    Row("reads", "get", 1, 1, 4_000),
+    Row("reads", "get", 1, 1, 10_000),
     Row("reads", "get", 50, 1, 60_000),
     Row("reads", "get", 50, 20, 300_000),
-    Row("writes", "set", 1, 1, 1_000),
+    Row("writes", "set", 1, 1, 2_000),
     Row("writes", "set", 50, 1, 20_000),
     Row("writes", "set", 50, 20, 100_000),
     Row("creates", "create", 50, 20, 60_000),
     Row("90 % reads", "mixed", 50, 20, 200_000),
 )
-WARM_UP: Final = (Row("", "get", 50, 5, 20_000), Row("", "set", 50, 5, 20_000))
 
 
 def with_tls(rows: Iterable[Row]) -> list[Row]:
@@ -85,15 +88,17 @@ class Results:
     p50_us: dict[str, list[float]] = field(default_factory=dict)
     p99_us: dict[str, list[float]] = field(default_factory=dict)
     cpu_us: dict[str, list[float]] = field(default_factory=dict)
-    """The CPU time per operation, summed over all members."""
+    """The CPU time per operation, summed over all members. It includes the snapshots that the row causes."""
     others: dict[str, list[float]] = field(default_factory=dict)
     """The share of the CPU that other programs used during the row."""
     memory_bytes: list[int] = field(default_factory=list)
-    """The resident memory of the largest member after the load."""
+    """The resident memory of the largest member, after the row at which it was highest."""
     start_seconds: list[float] = field(default_factory=list)
     """The time until all members were ready."""
     failover_seconds: list[float] = field(default_factory=list)
     """One value per leader kill, rather than per round."""
+    compiler_shares: dict[str, list[float]] = field(default_factory=dict)
+    """The `WarmUp.shares` of each row and of `FAILOVER`. They are empty for coord and in a quick run."""
 
 
 class LoadGenerator:
@@ -133,76 +138,123 @@ class LoadGenerator:
 
 
 def busy_seconds() -> float:
-    """CPU time of all programs that do not run with a low priority (`nice`)."""
-    _, user, _, system, *_ = Path("/proc/stat").read_text().split(maxsplit=4)
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+    """Return the CPU time of all programs."""
+    _, user, nice, system, *_ = Path("/proc/stat").read_text().split(maxsplit=4)
+    return (int(user) + int(nice) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 def run_once(ensemble: Ensemble, generator: LoadGenerator, row: Row) -> dict[str, float]:
     """Return the load generator's results, plus `cpu` (the members' CPU seconds) and `others` (a CPU
     share)."""
+    ensemble.delete_all_znodes()
+    hosts = ensemble.followers_first(tls=row.tls)
     began, busy, cpu, children = time.monotonic(), busy_seconds(), ensemble.cpu_seconds(), os.times()
-    result = generator.run(row, ensemble.tls_hosts if row.tls else ensemble.hosts)
+    result = generator.run(row, hosts)
+    ensemble.wait_until_idle()
     ended, cpu = os.times(), ensemble.cpu_seconds() - cpu
     load = ended.children_user + ended.children_system - children.children_user - children.children_system
     others = max(0.0, busy_seconds() - busy - cpu - load)
     return result | {"cpu": cpu, "others": others / (time.monotonic() - began) / (os.cpu_count() or 1)}
 
 
-def run_quietly(ensemble: Ensemble, generator: LoadGenerator, row: Row, tries: int) -> dict[str, float]:
-    """Repeat a row up to `tries` times until other programs are idle. Return the least disturbed run."""
-    runs = [run_once(ensemble, generator, row)]
-    while runs[-1]["others"] >= QUIET and len(runs) < tries:
-        runs.append(run_once(ensemble, generator, row))
-    return min(runs, key=lambda run: run["others"])
+def run_quietly(
+    ensembles: Mapping[Flavour, Ensemble], generator: LoadGenerator, row: Row, tries: int
+) -> dict[Flavour, dict[str, float]]:
+    """Run a row on each ensemble, up to `tries` times until other programs are idle. Return the least
+    disturbed results."""
+    runs = []
+    for _ in range(max(1, tries)):
+        runs.append({kind: run_once(ensemble, generator, row) for kind, ensemble in ensembles.items()})
+        if _disturbance(runs[-1]) < QUIET:
+            break
+    return min(runs, key=_disturbance)
 
 
-def measure_round(
-    side: Results, ensemble: Ensemble, generator: LoadGenerator, rows: Sequence[Row], tries: int = 1
+def _disturbance(results: Mapping[Flavour, dict[str, float]]) -> float:
+    return max(result["others"] for result in results.values())
+
+
+def settle(
+    warm_up: WarmUp, ensembles: Collection[Ensemble], generator: LoadGenerator, rows: Sequence[Row]
 ) -> None:
-    """Measure all rows once, and add the results to `side`."""
-    side.start_seconds.append(ensemble.start_seconds)
-    for row in with_tls(WARM_UP):
-        if row.tls in {measured_row.tls for measured_row in rows}:
-            generator.run(row, ensemble.tls_hosts if row.tls else ensemble.hosts)
-    for row in rows:
-        result = run_quietly(ensemble, generator, row, tries)
-        side.rates.setdefault(row.title, []).append(result["operations"] / result["seconds"])
-        side.p50_us.setdefault(row.title, []).append(result["p50_us"])
-        side.p99_us.setdefault(row.title, []).append(result["p99_us"])
-        side.cpu_us.setdefault(row.title, []).append(1e6 * result["cpu"] / result["operations"])
-        side.others.setdefault(row.title, []).append(result["others"])
-    side.memory_bytes.append(ensemble.memory_bytes())
+    """Run all rows on all ensembles until the JVMs are warm."""
+    for _ in warm_up.until_settled():
+        for row, ensemble in product(rows, ensembles):
+            run_once(ensemble, generator, row)
+
+
+def _record(side: Results, row: Row, result: Mapping[str, float]) -> None:
+    side.rates.setdefault(row.title, []).append(result["operations"] / result["seconds"])
+    side.p50_us.setdefault(row.title, []).append(result["p50_us"])
+    side.p99_us.setdefault(row.title, []).append(result["p99_us"])
+    side.cpu_us.setdefault(row.title, []).append(1e6 * result["cpu"] / result["operations"])
+    side.others.setdefault(row.title, []).append(result["others"])
 
 
 def measure(
-    kinds: Sequence[Flavour], members: int, rounds: int, rows: Sequence[Row], kills: int, tries: int = 1
+    kinds: Sequence[Flavour],
+    members: int,
+    rounds: int,
+    rows: Sequence[Row],
+    kills: int,
+    tries: int = 1,
+    *,
+    quick: bool = False,
 ) -> tuple[dict[Flavour, Results], dict[Flavour, str]]:
     """The results by kind, and the servers' version strings. Raises `OSError` if something fails."""
-    sides, names = {kind: Results() for kind in kinds}, {}
+    sides = {kind: Results() for kind in kinds}
     tls = any(row.tls for row in rows)
-    with tempfile.TemporaryDirectory(prefix="load-") as directory:
-        generator = LoadGenerator(Path(directory), tls=tls)
-        key_store = make_key_store(Path(directory), HOST) if tls else None
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="load-")))
+        generator = LoadGenerator(directory, tls=tls)
+        key_store = make_key_store(directory, HOST) if tls else None
+        for _, kind in product(range(rounds), kinds):
+            with Ensemble.temporary(kind, members, key_store=key_store) as ensemble:
+                sides[kind].start_seconds.append(ensemble.start_seconds)
+
+        ensembles, warm_up = stack.enter_context(
+            side_by_side(kinds, members, quick=quick, key_store=key_store)
+        )
+        names = {kind: Counters(ensemble.hosts).server() for kind, ensemble in ensembles.items()}
+        settle(warm_up, ensembles.values(), generator, rows)
         for _ in range(rounds):
-            for kind, side in sides.items():
-                with Ensemble.temporary(kind, members, key_store=key_store) as ensemble:
-                    names[kind] = Counters(ensemble.hosts).server()
-                    measure_round(side, ensemble, generator, rows, tries)
-                print(".", end="", file=sys.stderr, flush=True)
-    if members > 1:
-        for kind, side in sides.items():
-            with Ensemble.temporary(kind, members) as ensemble:
-                side.failover_seconds += failovers(ensemble, kills)
+            _measure_round(sides, ensembles, warm_up, generator, rows, tries)
+            ensembles = dict(reversed(ensembles.items()))
+            print(".", end="", file=sys.stderr, flush=True)
+        if members > 1:
+            for kind, ensemble in ensembles.items():
+                measure_failovers(sides[kind], ensemble, kills, quick=quick)
     print(file=sys.stderr)
     return sides, names
+
+
+def _measure_round(
+    sides: Mapping[Flavour, Results],
+    ensembles: Mapping[Flavour, Ensemble],
+    warm_up: WarmUp,
+    generator: LoadGenerator,
+    rows: Sequence[Row],
+    tries: int,
+) -> None:
+    """Measure all rows once, and add the results to `sides`."""
+    memory = dict.fromkeys(ensembles, 0)
+    for row in rows:
+        for _ in warm_up.until_valid():
+            results = run_quietly(ensembles, generator, row, tries)
+        for kind, result in results.items():
+            _record(sides[kind], row, result)
+            memory[kind] = max(memory[kind], ensembles[kind].memory_bytes())
+        if warm_up.is_needed:
+            sides[Flavour.ZOOKEEPER].compiler_shares.setdefault(row.title, []).append(warm_up.shares[-1])
+    for kind, side in sides.items():
+        side.memory_bytes.append(memory[kind])
 
 
 def add_load_options(parser: argparse.ArgumentParser, *, members: int) -> None:
     """Add the command-line options that `chosen_loads` reads. `members` is the default size."""
     parser.add_argument("--members", type=int, choices=(1, 3), default=members, help="default: %(default)s")
     parser.add_argument("--only", metavar="WORD", default="", help="only rows whose title contains WORD")
-    parser.add_argument("--quick", action="store_true", help=f"{QUICK} times fewer operations")
+    parser.add_argument("--quick", action="store_true", help=f"{QUICK} times fewer operations, on a cold JVM")
     parser.add_argument("--alone", action="store_true", help="coord only")
 
 
@@ -225,15 +277,22 @@ RETRY_SECONDS: Final = 0.005
 FAILOVER_TIMEOUT_SECONDS: Final = 60.0
 
 
-def failovers(ensemble: Ensemble, kills: int) -> list[float]:
-    """Kill the leader `kills` times, and return the duration of each failover in seconds.
+def measure_failovers(side: Results, ensemble: Ensemble, kills: int, *, quick: bool) -> None:
+    """Kill the leader `kills` times, and add the duration of each failover to `side`.
 
     A client writes through a follower. The duration runs from the SIGKILL until a write that was sent after
     it is acknowledged. If the client loses its connection, it tries to resume its session on each remaining
-    member. The killed member is restarted and ready before the next kill. Raise `OSError` if the ensemble
-    does not recover.
+    member. The killed member is restarted, and all members are warmed up before each kill. Raise `OSError` if
+    the ensemble does not recover.
     """
-    return [_failover(ensemble, number) for number in range(kills)]
+    ensemble.delete_all_znodes()
+    warm_up = WarmUp(jvms_of(ensemble.members), quick=quick)
+    for number in range(kills):
+        for _ in warm_up.before_event():
+            steady_load(ensemble.addresses)
+        ensemble.wait_until_idle()
+        side.failover_seconds.append(_failover(ensemble, number))
+    side.compiler_shares[FAILOVER] = warm_up.shares
 
 
 def _failover(ensemble: Ensemble, number: int) -> float:

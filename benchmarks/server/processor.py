@@ -27,8 +27,8 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.harness.output import machine
-from benchmarks.harness.servers import Ensemble, Flavour
-from benchmarks.server.measure import WARM_UP, LoadGenerator, Row, add_load_options, chosen_loads
+from benchmarks.harness.servers import Ensemble, Flavour, side_by_side
+from benchmarks.server.measure import LoadGenerator, Row, add_load_options, chosen_loads, settle
 
 SAMPLES_PER_SECOND: Final = 997  # a prime, so that sampling does not align with periodic work
 OTHER: Final = "other"
@@ -75,7 +75,9 @@ def sample(
     pids = ",".join(str(member.pid) for member in ensemble.members)
     rate = str(SAMPLES_PER_SECOND)
     perf = ("perf", "record", "-q", "-e", "cpu-clock", "-F", rate, "-g", "-p", pids, "-o", str(file), "--")
-    result = generator.run(row, ensemble.hosts, wrapper=perf)
+    ensemble.delete_all_znodes()
+    result = generator.run(row, ensemble.followers_first(), wrapper=perf)
+    ensemble.wait_until_idle()
     script = ["perf", "script", "-i", str(file), "-F", "ip,sym,dso"]
     done = subprocess.run(script, capture_output=True, text=True, errors="replace", check=False)
     kinds = kinds_of(done.stdout)
@@ -87,19 +89,25 @@ def sample(
     ]
 
 
-def measure(kinds: Sequence[Flavour], members: int, rows: Sequence[Row]) -> None:
+def measure(kinds: Sequence[Flavour], members: int, rows: Sequence[Row], *, quick: bool) -> None:
     """Print a line for each row and server. Raises `OSError` if something fails."""
-    print(f"{'us/request':20}{'':10}{'total':>9}" + "".join(f"{kind:>9}" for kind in KINDS) + f"{'cores':>8}")
-    with tempfile.TemporaryDirectory(prefix="load-") as directory:
+    lines = [
+        f"{'us/request':20}{'':10}{'total':>9}" + "".join(f"{kind:>9}" for kind in KINDS) + f"{'cores':>8}"
+    ]
+    with (
+        tempfile.TemporaryDirectory(prefix="load-") as directory,
+        side_by_side(kinds, members, quick=quick) as (ensembles, warm_up),
+    ):
         generator = LoadGenerator(Path(directory))
-        for kind in kinds:
-            with Ensemble.temporary(kind, members) as ensemble:
-                for row in WARM_UP:
-                    generator.run(row, ensemble.hosts)
-                for row in rows:
-                    spent, cores = sample(ensemble, generator, row, Path(directory) / "samples")
-                    cells = "".join(f"{value:9,.1f}" for value in (sum(spent.values()), *spent.values()))
-                    print(f"{row.title:20}{kind:10}{cells}{cores:8.2f}", flush=True)
+        file = Path(directory) / "samples"
+        settle(warm_up, ensembles.values(), generator, rows)
+        for row in rows:
+            for _ in warm_up.until_valid():
+                results = {kind: sample(ensembles[kind], generator, row, file) for kind in kinds}
+            for kind, (spent, cores) in results.items():
+                cells = "".join(f"{value:9,.1f}" for value in (sum(spent.values()), *spent.values()))
+                lines.append(f"{row.title:20}{kind:10}{cells}{cores:8.2f}")
+    print(f"warm-up: {warm_up.summary()}\n", *lines, sep="\n")
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -112,11 +120,9 @@ def main(arguments: Sequence[str]) -> int:
         print(f"benchmarks: {reason}", file=sys.stderr)
         return 1
     kinds, rows = chosen_loads(options)
-    print(
-        f"command: {' '.join(['python -m benchmarks.server.processor', *arguments])}\nmachine: {machine()}\n"
-    )
+    print(f"command: {' '.join(['python -m benchmarks.server.processor', *arguments])}\nmachine: {machine()}")
     try:
-        measure(kinds, options.members, rows)
+        measure(kinds, options.members, rows, quick=options.quick)
     except OSError as error:
         print(f"benchmarks: {error}", file=sys.stderr)
         return 1

@@ -12,8 +12,8 @@ from benchmarks.harness.servers import standalone_server
 
 @pytest.mark.nightly
 async def test_every_library_is_measured(capsys: pytest.CaptureFixture[str]) -> None:
-    with standalone_server() as hosts:
-        server, table = await client.measure(hosts, TINY, 1)
+    with standalone_server() as (hosts, warm_up):
+        server, table = await client.measure(hosts, warm_up, TINY, 1)
     assert "coord" in server
     assert list(table) == list(LIBRARIES)
     for name, (figures,) in table.items():

@@ -22,8 +22,8 @@ from benchmarks.recipes.table import Measured, Row, show
 
 @pytest.mark.nightly
 async def test_every_scenario_is_measured_with_both_libraries(capsys: pytest.CaptureFixture[str]) -> None:
-    with standalone_server() as hosts:
-        server, rows = await recipes.measure(hosts, TINY, 1)
+    with standalone_server() as (hosts, warm_up):
+        server, rows = await recipes.measure(hosts, warm_up, TINY, 1)
         async with coord.connect(hosts) as zk:
             for name in await zk.children("/benchmark"):
                 if name.startswith("lock-"):

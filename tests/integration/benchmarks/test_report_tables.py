@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -122,3 +124,21 @@ def test_without_data_the_error_names_the_command_that_makes_them(
 ) -> None:
     assert report.main(["--data", str(tmp_path)]) == 1
     assert "python -m benchmarks.server --json" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("shares", [[], [0.01], [0.051] * 100], ids=["quick", "partly checked", "compiling"])
+@pytest.mark.parametrize(
+    ("name", "row"),
+    [("server-3.json", "failover"), ("server-1.json", "writes 1x1"), ("server-tls.json", "reads 1x1, TLS")],
+)
+def test_the_results_of_a_cold_jvm_are_not_published(name, row, shares, tmp_path: Path, capsys) -> None:
+    directory = shutil.copytree(DATA, tmp_path / "data")
+    data = json.loads((directory / name).read_text())
+    data["sides"]["zookeeper"]["compiler_shares"][row] = shares
+    (directory / name).write_text(json.dumps(data))
+    document = tmp_path / "page.md"
+    document.write_text(f"{BEGIN}{END}")
+
+    assert report.main(["--data", str(directory), "--documents", str(document), "--tls-documents"]) == 1
+    assert f"{name} has none for {row}:" in capsys.readouterr().err
+    assert document.read_text() == f"{BEGIN}{END}"

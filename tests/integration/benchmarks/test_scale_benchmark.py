@@ -54,7 +54,8 @@ def test_each_part_has_its_figures(part: str, capsys: pytest.CaptureFixture[str]
 def test_the_snapshots_of_zookeeper_are_noticed(capsys: pytest.CaptureFixture[str]) -> None:
     assert scale.main(["znodes", "--only", "zookeeper", "--znodes", "1200", "--seconds", "0.3"]) == 0
     captured = capsys.readouterr()
-    assert captured.err == ""
+    assert [line for line in captured.err.splitlines() if not line.startswith("warm-up:")] == []
+    assert "highest compiler share" in captured.out
     assert "back-to-back snapshots" in captured.out
 
 

@@ -19,12 +19,6 @@ from tests.support.tools import missing_program
 TINY = [dataclasses.replace(row, operations=2 * row.connections * row.outstanding) for row in ROWS]
 
 
-@pytest.fixture(autouse=True)
-def cold(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Skip the warm-up, because speed is not tested here."""
-    monkeypatch.setattr("benchmarks.server.measure.WARM_UP", TINY[:1])
-
-
 @pytest.mark.nightly
 @pytest.mark.needs(missing_program("cc"))
 def test_every_row_is_measured_and_printed(capsys: pytest.CaptureFixture[str]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import time
+from contextlib import ExitStack
 
 import pytest
 
@@ -34,7 +35,10 @@ def test_the_relay_delays_both_directions_and_keeps_the_order() -> None:
 @pytest.mark.nightly
 @pytest.mark.parametrize("flavour", [Flavour.COORD, pytest.param(Flavour.ZOOKEEPER, marks=pytest.mark.java)])
 def test_every_row_is_measured(flavour: Flavour) -> None:
-    rates = stacks.measure(flavour, stacks.WORKLOADS, 0.5)
+    with ExitStack() as exit_stack:
+        stack = stacks.Stack(flavour, 0.5, exit_stack, quick=True)
+        stack.measure_round()
+    rates = {figure.name: figure.value for figure in stack.medians()}
     assert len(rates) == 2 * len(stacks.WORKLOADS) + (2 if flavour is Flavour.COORD else 1)
     assert min(rates.values()) > 0
     assert rates["one path, 2 ms away"] <= 1000 / stacks.ROUND_TRIP_MS

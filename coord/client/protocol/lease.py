@@ -12,6 +12,10 @@ server does not reply within T/6. The lease lasts 5/6 of T, which leaves T/3 to 
 code that depends on the session must stop. If liveness checks are needed, or may turn out to be, the client
 pings more often: a check can only verify an acknowledgement that is already some time old, and a lock is
 granted only if that acknowledgement is not too old.
+
+The reply to a ping may wait behind a long download. While data arrives, the client sends another ping every
+T/3, so that the server keeps the session. Each reply acknowledges only the oldest unanswered ping, so the
+lease can run out meanwhile.
 """
 
 from __future__ import annotations
@@ -50,11 +54,11 @@ class SessionLease:
         "acks_reliable",
         "has_quorum",
         "initial_timeout",
-        "pinged_at",
         "quorum_acknowledged_at",
         "received_at",
         "timeout",
         "trusted_until",
+        "unanswered_pings",
         "verified_at",
     )
 
@@ -71,7 +75,7 @@ class SessionLease:
         self.verified_at = -inf  # a liveness check has shown that the session lasts one timeout from here
         self.trusted_until = -inf  # the end of the provisional lease
         self.received_at = -inf  # when any bytes last arrived
-        self.pinged_at: float | None = None  # when the unanswered ping was sent
+        self.unanswered_pings: list[float] = []  # when each was sent on the current connection, oldest first
 
     @property
     def valid_until(self) -> float:
@@ -91,15 +95,21 @@ class SessionLease:
 
     @property
     def next_tick(self) -> float:
-        """The time of the next ping or, if a ping is unanswered, the time at which to disconnect."""
-        usual_ping_at = self.acknowledged_at + self.timeout * PING_AFTER
-        if self.pinged_at is None:
-            if self.acks_reliable or not self.has_quorum:
-                return usual_ping_at
-            return self.acknowledged_at + self.timeout * PING_AFTER_WITH_CHECKS
-        silent_since = max(self.pinged_at, self.received_at)
+        """The time of the next ping, or `silence_deadline` if that is earlier."""
+        if self.unanswered_pings:
+            return min(self.unanswered_pings[-1] + self.timeout * PING_AFTER, self.silence_deadline)
+        if self.acks_reliable or not self.has_quorum:
+            return self.acknowledged_at + self.timeout * PING_AFTER
+        return self.acknowledged_at + self.timeout * PING_AFTER_WITH_CHECKS
+
+    @property
+    def silence_deadline(self) -> float:
+        """The time at which to disconnect unless more data arrives, or inf if no ping is unanswered."""
+        if not self.unanswered_pings:
+            return inf
+        silent_since = max(self.unanswered_pings[0], self.received_at)
         if self.acks_reliable is None:  # the early ping was a precaution, and does not shorten the wait
-            silent_since = max(silent_since, usual_ping_at)
+            silent_since = max(silent_since, self.acknowledged_at + self.timeout * PING_AFTER)
         return silent_since + self.timeout * PING_TIMEOUT
 
     def set_granted_timeout(self, timeout: float, *, new: bool) -> None:
@@ -141,13 +151,13 @@ class SessionLease:
         self.quorum_acknowledged_at -= seconds
         self.verified_at -= seconds
         self.trusted_until -= seconds
+        self.unanswered_pings = [sent_at - seconds for sent_at in self.unanswered_pings]
 
     def pong(self) -> None:
-        if self.pinged_at is not None:
-            self.acknowledge(self.pinged_at)
-            self.pinged_at = None
+        if self.unanswered_pings:
+            self.acknowledge(self.unanswered_pings.pop(0))
 
     def end(self) -> None:
         self.acknowledged_at = self.quorum_acknowledged_at = self.verified_at = self.trusted_until = -inf
         self.acks_reliable = None
-        self.pinged_at = None
+        self.unanswered_pings.clear()

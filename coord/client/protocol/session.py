@@ -190,7 +190,7 @@ class Session:
     @property
     def expects_nothing(self) -> bool:
         """Whether no reply, ping reply or watch event can arrive. Any thread may read this."""
-        waiting = self._auths or self.lease.pinged_at is not None or not self.watches.is_empty
+        waiting = self._auths or self.lease.unanswered_pings or not self.watches.is_empty
         return self.idle and not waiting
 
     @property
@@ -272,7 +272,7 @@ class Session:
         self._phase = _Phase.DISCONNECTED
         self._outbox.clear()
         self._auths.clear()
-        self.lease.pinged_at = None
+        self.lease.unanswered_pings.clear()
         if self._sync is not None:
             self.abandon(self._sync)  # the next connection sends another one
             self._sync = None
@@ -380,12 +380,13 @@ class Session:
         self._send_first(self._liveness_requests.tick(now))
         if now < self.lease.next_tick:
             return
-        if self.lease.pinged_at is not None:
+        if now >= self.lease.silence_deadline:
             raise ConnectionLost(f"the server was silent for {now - self.lease.received_at:.1f} s")
-        self._send_first(self._liveness_requests.on_ping(now))
+        if not self.lease.unanswered_pings:
+            self._send_first(self._liveness_requests.on_ping(now))
         if self._must_announce:
             self._announce(now)
-        self.lease.pinged_at = now
+        self.lease.unanswered_pings.append(now)
         self._outbox.append(PING_FRAME)
 
     @property
@@ -400,8 +401,6 @@ class Session:
         self._attached_at -= seconds
         for call in self._pending:
             call.sent_at -= seconds
-        if self.lease.pinged_at is not None:
-            self.lease.pinged_at -= seconds
 
     def _send_first(self, call: Call | None) -> None:
         if call is not None:

@@ -303,7 +303,8 @@ class Client:
             self.at.is_connected, self.at.unanswered = False, []
         if self.at is not None:
             self.at.asked_at = None
-        self.at, self.lease.pinged_at = None, None
+        self.at = None
+        self.lease.unanswered_pings.clear()
 
     def step(self) -> None:
         ensemble, now = self.ensemble, self.ensemble.now
@@ -333,14 +334,15 @@ class Client:
         if voter.unanswered and voter.answers(now):
             silent_ms = now - lease.acknowledged_at * 1000
             lease.acknowledge(voter.unanswered[-1] / 1000)
-            lease.received_at, lease.pinged_at = now / 1000, None
+            lease.received_at = now / 1000
+            lease.unanswered_pings.clear()
             voter.unanswered = []
             self.ensemble.answered(voter, silent_ms)
         if now / 1000 >= lease.next_tick or self.ensemble.random.random() < 0.01:
-            if lease.pinged_at is not None and now / 1000 >= lease.next_tick:
+            if now / 1000 >= lease.silence_deadline:
                 self.leave()
             else:
-                lease.pinged_at = lease.pinged_at or now / 1000
+                lease.unanswered_pings.append(now / 1000)
                 self.ensemble.asked(voter)
 
 

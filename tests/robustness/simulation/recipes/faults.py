@@ -39,10 +39,13 @@ class Faults:
                     nursery.start_soon(self._repeat, outages)
                 if random.random() < 0.4:
                     nursery.start_soon(self._repeat, [self._cut_off_client])
+                if random.random() < 0.3:
+                    nursery.start_soon(self._repeat, [self._slow_down_replies])
         network.note("the faults end")
         network.move_after_event = 0
         network.move_after_other = 0
         network.cut_off.clear()
+        network.slow.clear()
         self._ensemble.heal()
         for member in self._ensemble.members:
             if not member.running:
@@ -107,11 +110,26 @@ class Faults:
         with self._ensemble.partition(member):
             await trio.sleep(self._random.choice([0.5, 3, 2 * SESSION_SECONDS]))
 
-    async def _cut_off_client(self) -> None:
-        """Drop a client's traffic, often until its session has expired. Holders are preferred."""
+    # -- faults of clients ------------------------------------------------------------------------------
+
+    async def _choose_client(self) -> str:
+        """Return the name of a client. Holders are preferred."""
         name = self._random.choice(self._network.names)
         with trio.move_on_after(1):
             name, _ = await self._network.newest_holder.wait_transition()
+        return name
+
+    async def _slow_down_replies(self) -> None:
+        """Let a client's replies trickle in, as behind a long download, often until its lease has ended."""
+        name = await self._choose_client()
+        self._record("slow replies", name)
+        self._network.slow.add(name)
+        await trio.sleep(self._random.choice([0.6, 1.1, 2]) * SESSION_SECONDS)
+        self._network.slow.remove(name)
+
+    async def _cut_off_client(self) -> None:
+        """Drop a client's traffic, often until its session has expired."""
+        name = await self._choose_client()
         self._record("cut-off client", name)
         self._network.cut_off.add(name)
         await trio.sleep(self._random.choice([0.6, 1.1, 2]) * SESSION_SECONDS)

@@ -10,7 +10,7 @@ refuses most handshakes, so that the client often has to return there with a vol
 from __future__ import annotations
 
 import struct
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable
 from random import Random
 from typing import Final
@@ -33,6 +33,9 @@ from coord.wire.records import WRITES, Op, Xid
 SESSION_SECONDS: Final = 10.0
 CONNECT_SECONDS: Final = 1.0
 LATENCY_SECONDS_MAX: Final = 0.01
+SLOW_PIECE_BYTES: Final = 4
+SLOW_PIECE_SECONDS: Final = 1.0
+"""This is less than a client waits for a silent server."""
 HOSTS: Final = [Host("127.0.0.1", port) for port in (1, 2, 3)]
 """Placeholders. No connection is opened to them."""
 REFUSAL_PROBABILITY: Final = 0.8
@@ -61,6 +64,8 @@ class ClientNetwork:
         """The ids of the members that currently apply no commits."""
         self.cut_off: set[str] = set()
         """The names of the clients whose traffic is dropped."""
+        self.slow: set[str] = set()
+        """The names of the clients that receive their replies in small pieces, with pauses."""
         self.stopped: set[str] = set()
         """The names of the clients that a scenario has frozen or crashed. Their traffic is also dropped."""
         self.after_transaction: dict[str, Callable[[Connection], None]] = {}
@@ -121,6 +126,9 @@ class Connection(trio.abc.Stream):
         self._requests = FrameBuffer(REPLY_FRAME_BYTES_MAX)
         self._replies = FrameBuffer(REPLY_FRAME_BYTES_MAX)
         self._undelivered: deque[bytes] = deque()
+        self._rest = b""  # of the frame that is being delivered
+        self._sent_at: defaultdict[int, deque[float]] = defaultdict(deque)  # unanswered requests, by xid
+        self._acknowledged_at = trio.current_time()  # when the newest answered request was sent
         self._has_sent = False
         self._has_received = False
         self._is_broken = False
@@ -140,6 +148,7 @@ class Connection(trio.abc.Stream):
             xid, op = struct.unpack_from(">ii", frame)
             self._network.messages[Op(op).name] += 1
             self._network.note(f"{self._name} sends {Op(op).name} (xid {xid}) {frame[8:120]!r}")
+            self._sent_at[xid].append(trio.current_time())
             if op in WRITES:
                 self._unanswered_writes.add(xid)
             await self._forward(pack_frame(frame))
@@ -155,10 +164,24 @@ class Connection(trio.abc.Stream):
         await trio.lowlevel.checkpoint()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
+        lease_limit = self._acknowledged_at + SESSION_SECONDS * 5 / 6
+        if self._has_received:
+            assert self._session.valid_until < lease_limit + 0.001, f"the lease of {self._name} is too long"
         if not self._is_broken:
             with trio.CancelScope() as self._receiving:
-                return await self._next_frame()
+                return await self._next_piece()
         return b""
+
+    async def _next_piece(self) -> bytes:
+        is_after_handshake = self._has_received
+        self._rest = self._rest or await self._next_frame()
+        size = len(self._rest)
+        if is_after_handshake and self._name in self._network.slow:
+            await trio.sleep(SLOW_PIECE_SECONDS)
+            size = SLOW_PIECE_BYTES
+        piece = self._rest[:size]
+        self._rest = self._rest[size:]
+        return piece
 
     async def _next_frame(self) -> bytes:
         while not self._undelivered:
@@ -186,6 +209,8 @@ class Connection(trio.abc.Stream):
         network = self._network
         xid, zxid, error = _REPLY_HEADER.unpack_from(frame)
         self._unanswered_writes.discard(xid)
+        if self._sent_at[xid]:
+            self._acknowledged_at = max(self._acknowledged_at, self._sent_at[xid].popleft())
         if xid == Xid.NOTIFICATION and not network.events_have_zxids:
             zxid = -1
         network.note(f"{self._name} receives xid {xid}, zxid {zxid:#x}, error {error}")

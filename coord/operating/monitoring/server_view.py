@@ -99,9 +99,13 @@ class ServerView:
 
     @property
     def awaits_vote(self) -> bool:
-        """Whether this member is a recovering voter, or was started with --join and is not a voter yet."""
+        """Whether this member is a recovering voter, or was started with --join and is not a voter yet.
+
+        The change that adds it must be committed. Until then, an election also needs the former majority.
+        """
         config = self.config
-        is_joining = config.joins and config.my_id not in self._replica.members.current.voters
+        members = self._replica.members
+        is_joining = config.joins and config.my_id not in members.current.voters & members.applied().voters
         return is_joining or self._replica.peer.status().lacks_vote
 
     @property

@@ -99,11 +99,12 @@ class Members:
     def reload(self, unapplied: Iterable[Batch]) -> None:
         """Recompute the members from the state and the unapplied log, at startup or after a log rewrite."""
         changes = changes_in(unapplied)
+        self.current = changes[-1][1] if changes else self.applied()
+
+    def applied(self) -> Membership:
+        """Return the members according to the last reconfiguration that is committed and applied."""
         text = self._machine.members
-        if changes:
-            self.current = changes[-1][1]
-        else:
-            self.current = Membership.from_text(text) if text else self._config.membership
+        return Membership.from_text(text) if text else self._config.membership
 
     def logged(self, batch: Batch) -> None:
         """Apply any reconfiguration in a batch that was appended to the log."""

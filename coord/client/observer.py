@@ -22,7 +22,7 @@ import trio
 
 from coord.client.connection.connector import Connector
 from coord.client.connection.direct_read import DirectReader
-from coord.client.connection.hosts import Host
+from coord.client.connection.hosts import Address
 from coord.client.connection.transport import Transport
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.operations import Operations
@@ -284,11 +284,11 @@ class ObservedConnector(Connector):
             self.notifier.notify(self.notifier.observer.session_changed, state)
         return count
 
-    async def _run_connection(self, transport: Transport, host: Host) -> None:
+    async def _run_connection(self, transport: Transport, address: Address) -> None:
         server, self._disconnect_reason = self.session.server, ""
         self.notifier.notify(self.notifier.observer.connected, server)
         try:
-            await super()._run_connection(transport, host)
+            await super()._run_connection(transport, address)
         finally:
             self.notifier.notify(self.notifier.observer.disconnected, server, self._disconnect_reason)
 

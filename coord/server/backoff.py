@@ -24,8 +24,9 @@ class Backoff:
         """End the current pause early, because an attempt is now likely to succeed."""
         self._interrupt.set()
 
-    async def pause(self) -> None:
+    async def pause(self, *, elapsed: float = 0.0) -> None:
+        """`elapsed` seconds count as a part of the pause that has already passed."""
         seconds = self._delay.take() * random.uniform(0.5, 1)
         self._interrupt = trio.Event()
-        with trio.move_on_after(seconds):
+        with trio.move_on_after(max(0.0, seconds - elapsed)):
             await self._interrupt.wait()

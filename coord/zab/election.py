@@ -58,7 +58,7 @@ more. A member whose disk hangs takes no part, because it could not accept an ep
 voter persists ``recovering=False`` before it names a candidate. Member A does not bootstrap with member B if
 B's configuration omits A. Unless A has received its configuration from another member, that
 configuration may be outdated. A then waits for `Timing.bootstrap_delay`, so that an existing ensemble can
-contact it first.
+contact it first. It waits up to twice as long for a handshake that has begun.
 """
 
 from __future__ import annotations
@@ -264,6 +264,8 @@ class Looking:
     def _try_bootstrap(self) -> None:
         peer = self._peer
         if peer.ticks < peer.timing.bootstrap_delay:
+            return
+        if peer.ticks < 2 * peer.timing.bootstrap_delay and peer.policy.is_being_contacted():
             return
         others = peer.quorum.voters - {peer.my_id}
         agreed = self._new_members >= others and all(map(peer.policy.can_bootstrap_with, others))

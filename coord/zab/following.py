@@ -49,6 +49,7 @@ from coord.zab.history import is_successor
 from coord.zab.interfaces import Fetch, Link
 from coord.zab.lineage import UNKNOWN, covers, missing_commit, reused_zxid
 from coord.zab.observer_master import ObserverMaster
+from coord.zab.timing import HANDSHAKE_STEPS
 
 
 class LeaveReason(Enum):
@@ -74,6 +75,8 @@ class Following:
         self.leave_reason: LeaveReason | None = None
         self._epoch = 0
         self._ticks_left = peer.timing.handshake_timeout
+        self._handshake_steps = 0
+        self._began_at = peer.ticks
         self._synchronized = False  # set by NewLeader, which starts the broadcast phase
         self.observer_master: ObserverMaster | None = None
         """Serves observers; None if this follower does not accept any."""
@@ -130,6 +133,12 @@ class Following:
             for link in list(self.observer_master.learners):
                 self.observer_master.link_closed(link)
 
+    def handshake_advanced(self) -> None:
+        """Renew the time for learning the epoch, because the leader or an observer master has answered."""
+        self._handshake_steps += 1
+        if not self._epoch and self._handshake_steps <= HANDSHAKE_STEPS:
+            self._ticks_left = self._peer.timing.handshake_timeout
+
     def link_opened(self, link: Link, *, to_observer_master: bool = False) -> bool:
         if (link.member != self.leader and not to_observer_master) or self.link is not None:
             return False
@@ -166,6 +175,10 @@ class Following:
             self._ticks_left = self._peer.timing.peer_timeout
         elif self._epoch:
             self._ticks_left = self._peer.timing.join_timeout  # renewed while a long history arrives
+        elif self._peer.ticks - self._began_at < 3 * self._peer.timing.handshake_timeout:
+            # The leader pings while it waits for a more distant voter. If this member left meanwhile, the
+            # leader might never have both at once.
+            self._ticks_left = self._peer.timing.handshake_timeout
 
     def receive(self, link: Link, message: LinkMessage) -> None:
         if link != self.link:

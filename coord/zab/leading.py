@@ -52,6 +52,7 @@ from coord.zab.history import COUNTER_MAX, counter_of, epoch_of
 from coord.zab.interfaces import Fetch, Link
 from coord.zab.learner import Learner, LearnerPhase
 from coord.zab.observer_master import Routes
+from coord.zab.timing import HANDSHAKE_STEPS
 
 
 class _EarlyCommits:
@@ -94,6 +95,7 @@ class Leading:
         self.links: Collection[Link] = self.learners  # the network layer closes all other links
         self.routes: Routes = Routes(peer)  # the links, plus logical ones to observers that followers serve
         self._accepted: dict[int, int] = {peer.my_id: peer.epochs.accepted}  # each voter's accepted epoch
+        self._handshake_steps: dict[int, int] = {}  # by voter
         self._epoch_acks: set[int] = set()
         self._epoch_agreed = False  # a quorum has sent `AckEpoch`
         self._leader_acks: set[int] = set()  # the members that have sent `AckNewLeader`
@@ -249,7 +251,7 @@ class Leading:
             self._announce_successor()
         elif self.established and not self._is_member:
             self.transfer_leadership()
-        if self._ticks % timing.ping == 0 and (self.established or self._ticks > timing.peer_timeout):
+        if self._ticks % timing.ping == 0 and (self.established or self._ticks > timing.peer_timeout // 2):
             self._ping()
         if self.established:
             if peer.quorum.reached(peer.flapping.members(peer.ticks, timing)):
@@ -270,6 +272,14 @@ class Leading:
             peer.send(sender, answer)
         else:
             peer.repeat_final_vote(sender, MemberRole.LEADING)
+
+    def handshake_advanced(self, member: int) -> None:
+        """Leave time for the next step of a voter that is opening its link, if its `Hello` is needed."""
+        if self.epoch or member in self._accepted or member not in self._peer.quorum.voters:
+            return
+        self._handshake_steps[member] = self._handshake_steps.get(member, 0) + 1
+        if self._handshake_steps[member] <= HANDSHAKE_STEPS:
+            self._step_began = max(self._step_began, self._ticks - self._peer.timing.handshake_timeout)
 
     def link_opened(self, link: Link) -> bool:
         for older in [other for other in self.learners if other.member == link.member]:

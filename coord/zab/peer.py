@@ -304,6 +304,16 @@ class Peer:
     def receive_vote(self, sender: int, vote: Vote) -> None:
         self._core.receive_vote(sender, vote)
 
+    def outgoing_handshake_advanced(self) -> None:
+        """Report an answer in the handshake of a link that this member is opening."""
+        if isinstance(self.role, Following):
+            self.role.handshake_advanced()
+
+    def incoming_handshake_advanced(self, member: int) -> None:
+        """Report a message in the handshake of a link that `member` is opening."""
+        if isinstance(self.role, Leading):
+            self.role.handshake_advanced(member)
+
     def link_opened(self, link: Link, kind: LinkKind = LinkKind.DIRECT) -> bool:
         """Report a new link. If the result is False, the caller closes it. All links end with the role."""
         role = self.role

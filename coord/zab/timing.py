@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from coord.limits import PEER_TIMEOUT_ZAB_TICKS, ZAB_TICKS_PER_HEARTBEAT
+
+HANDSHAKE_STEPS: Final = 4
+"""The answers that precede a link: two for TLS, and two for the members' handshake. In one role, another
+member can renew `Timing.handshake_timeout` only this often, so that it cannot hold this one forever."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,7 +22,7 @@ class Timing:
     """The time without any message after which a leader or a follower is considered dead."""
     handshake_timeout: int = 20
     """The time within which a follower must learn its leader's epoch. A leader waits twice as long for a
-    quorum of `Hello` messages."""
+    quorum of `Hello` messages. After each step of a link's handshake, at least this time remains for both."""
     join_timeout: int = 200
     """The time allowed for each step of discovery and synchronization, like ZooKeeper's `initLimit`."""
     finalize_wait: int = 2

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 
 import trio
 
@@ -13,17 +14,18 @@ from tests.support.forwarding import HOST, Direction, forward, listen
 
 
 class _Delayed(Direction):
-    """Forwards each piece of data `seconds` after its arrival."""
+    """Forwards each piece of data `delay()` seconds after its arrival."""
 
-    def __init__(self, source, seconds):
+    def __init__(self, source, delay):
         super().__init__(source)
-        self._seconds = seconds
+        self._delay = delay
         self._arrivals, self._in_flight = trio.open_memory_channel(math.inf)
 
     async def collect(self):
-        async for data in self.source:
-            self._arrivals.send_nowait((trio.current_time() + self._seconds, data))
-        self._arrivals.send_nowait((trio.current_time() + self._seconds, b""))
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+            async for data in self.source:
+                self._arrivals.send_nowait((trio.current_time() + self._delay(), data))
+        self._arrivals.send_nowait((trio.current_time() + self._delay(), b""))
 
     async def receive(self):
         due, data = await self._in_flight.receive()
@@ -31,18 +33,25 @@ class _Delayed(Direction):
         return data
 
 
+async def forward_with_delay(near, open_far, delay):
+    """Connect `near` with the stream that `open_far` returns. Each direction takes `delay()` seconds."""
+    async with trio.open_nursery() as collectors:
+        outbound = _Delayed(near, delay)
+        collectors.start_soon(outbound.collect)
+        inbound = _Delayed(await open_far(), delay)
+        collectors.start_soon(inbound.collect)
+        await forward(outbound, inbound)
+        collectors.cancel_scope.cancel()
+
+
 @asynccontextmanager
 async def distant_clients(count, round_trip):
     """Start a server, and yield `count` clients for which a request takes `round_trip` seconds."""
 
     async def serve(near):
-        far = await trio.open_tcp_stream(HOST, server.port)
-        directions = [_Delayed(stream, round_trip / 2) for stream in (near, far)]
-        async with trio.open_nursery() as collectors:
-            for direction in directions:
-                collectors.start_soon(direction.collect)
-            await forward(*directions)
-            collectors.cancel_scope.cancel()
+        await forward_with_delay(
+            near, partial(trio.open_tcp_stream, HOST, server.port), lambda: round_trip / 2
+        )
 
     async with embedded_server() as server, trio.open_nursery() as nursery:
         hosts = f"{HOST}:{await listen(nursery, serve)}"

@@ -51,7 +51,13 @@ async def _attempt(record: SessionRecord) -> bool:
     session = SessionHandle(record.id, record.password, record.timeout)
     opener = _opener(record)
     return await resume_and_close(
-        session, addresses, opener, record.connect_timeout, record.auth, record.sasl
+        session,
+        addresses,
+        opener,
+        record.connect_timeout,
+        record.auth,
+        record.sasl,
+        renews_timeout=record.renews_timeout,
     )
 
 

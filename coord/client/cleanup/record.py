@@ -25,6 +25,7 @@ class SessionRecord:
     timeout: float = 0.0
     hosts: tuple[Host, ...]
     connect_timeout: float
+    renews_timeout: bool = False
     auth: tuple[tuple[str, bytes], ...]
     sasl: tuple[str, str] | None
     tls: TlsSettings | None

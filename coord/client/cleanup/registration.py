@@ -34,6 +34,8 @@ class Registration:
         auth: Iterable[tuple[str, bytes | str]],
         sasl: tuple[str, str] | None,
         tls: bool | TlsSettings | ssl.SSLContext | None,
+        *,
+        renews_timeout: bool = False,
     ) -> None:
         if isinstance(tls, ssl.SSLContext):
             raise BadArguments(
@@ -44,6 +46,7 @@ class Registration:
         self._record = SessionRecord(
             hosts=tuple(hosts),
             connect_timeout=connect_timeout,
+            renews_timeout=renews_timeout,
             auth=tuple((scheme, bytes_of(credentials)) for scheme, credentials in auth),
             sasl=sasl,
             tls=with_absolute_paths(settings) if settings else None,

@@ -30,7 +30,7 @@ from coord.client.connection.direct_read import DirectReader, ReadOwnership
 from coord.client.connection.host_provider import HostProvider
 from coord.client.connection.hosts import LOCAL_PORT, Address, Host, OpenStream
 from coord.client.connection.mover import Mover
-from coord.client.connection.outage import Outage, failure_reason
+from coord.client.connection.outage import TIMED_OUT, Outage, failure_reason
 from coord.client.connection.probes import (
     CONNECTION_ERRORS,
     find_read_write_server,
@@ -80,7 +80,11 @@ DIRECT_SEND_BYTES_MAX: Final = 2048
 
 
 class Connector:
-    """Runs the session `core`. `connect_timeout` limits each attempt and its handshake, in seconds."""
+    """Runs the session `core`. `connect_timeout` limits each attempt and its handshake, in seconds.
+
+    With `renews_timeout`, that time starts again whenever the server has answered a step of the handshake.
+    The number of steps is fixed, so a slow server cannot hold the client forever.
+    """
 
     def __init__(
         self,
@@ -89,6 +93,7 @@ class Connector:
         *,
         connect_timeout: float,
         open_stream: OpenStream,
+        renews_timeout: bool = False,
     ) -> None:
         self.process_file = ProcessFile(core.password)
         self.cleanup: Registration | None = None  # for end_with_process="always"
@@ -98,6 +103,7 @@ class Connector:
         self._addresses = addresses
         self._outage = Outage()  # the failures since the last connection
         self._connect_timeout = connect_timeout
+        self._renews_timeout = renews_timeout
         self._open_stream = open_stream
         self._mover = Mover(self, core, addresses, open_stream, self._log_disconnect)
         self._scope = trio.CancelScope(shield=True)
@@ -515,7 +521,10 @@ class Connector:
         try:
             with trio.fail_after(self._connect_timeout) as timeout:
                 self._addresses.begin_attempt(address, timeout)
-                transport = transport_of(await self._open_stream(address))
+                stream = await self._open_stream(address)
+                transport = transport_of(stream)
+                if isinstance(stream, trio.SSLStream):  # the kernel accepts TCP even for a frozen server
+                    self.handshake_advanced()
                 self._outage.has_reached_server = True
                 await self._handshake(transport, address)
             self._end_after_exit(address.host)
@@ -525,10 +534,10 @@ class Connector:
             self.session.outage = ""
             self.session.server = str(address.host)
             logger.info("connected to %s, session %s", address, in_hex(core.id))
-            await self._run_connection(transport, address.host)
+            await self._run_connection(transport, address)
             self._outage.record_disconnection(trio.current_time())
         except trio.TooSlowError:
-            self._record_failure(address, "no answer in time", reachable=transport is not None)
+            self._record_failure(address, TIMED_OUT, reachable=transport is not None)
         except SessionExpired as error:
             self._outage.reset()
             logger.info("no connection to %s: %s", address, error, extra={"outage": f"{address}: {error}"})
@@ -560,8 +569,15 @@ class Connector:
             transport.send(self._core.outgoing(trio.current_time()))
             await transport.drained()
             await self._receive(transport, check)
+            if self._core.has_outgoing:  # a complete answer has led to the next step
+                self.handshake_advanced()
 
-    async def _run_connection(self, transport: Transport, host: Host) -> None:
+    def handshake_advanced(self) -> None:
+        """Record that the server has answered a step of the current attempt."""
+        if self._renews_timeout:
+            self._addresses.set_attempt_deadline(trio.current_time() + self._connect_timeout)
+
+    async def _run_connection(self, transport: Transport, address: Address) -> None:
         async with trio.open_nursery() as nursery:
 
             @trio.lowlevel.enable_ki_protection
@@ -570,15 +586,18 @@ class Connector:
                     await loop(transport)
                 except (CoordError, *CONNECTION_ERRORS) as error:
                     self._log_disconnect(failure_reason(error))
+                    if trio.current_time() >= self._core.lease.silence_deadline:
+                        self._addresses.try_last(address)
                 except trio.TooSlowError:
                     self._log_disconnect("timed out while sending to the server")
+                    self._addresses.try_last(address)
                 finally:
                     self._transport = None  # new requests wait for the next connection
                     self._finish_flushes()
                     nursery.cancel_scope.cancel(reason="the connection is over")
 
             self._transport = transport
-            nursery.start_soon(run_until_disconnect, partial(self._send_loop, host=host))
+            nursery.start_soon(run_until_disconnect, partial(self._send_loop, host=address.host))
             if self._core.state is SessionState.CONNECTED_READ_ONLY:
                 nursery.start_soon(run_until_disconnect, self._find_read_write_server)
             elif self._addresses.preferred:

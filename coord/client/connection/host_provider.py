@@ -6,6 +6,7 @@ per client, so that clients spread over the servers. A failed round is followed 
 - Preferred hosts come first in each round, and share a short time limit. One that has exceeded it, or that
   may be read-only, is tried again at the end of the round. Once a connection to a preferred host has failed,
   that host takes its turn like any other, until it has passed the probes of `mover`.
+- If a server has fallen silent, its address is the last one of its host until the client has reconnected.
 - A series of short connections is followed by backoff, too. This slows down every loop that retries after a
   lost connection or an expired session.
 - All names are resolved again for each round, concurrently, so that a slow lookup does not delay the others.
@@ -97,6 +98,8 @@ class HostProvider:
         self._lookups = self._resolver.lookups
         self._last_known = LastKnownAddresses(self._resolver, random, self._end_repeated_attempt)
         self._attempt: tuple[Address, trio.CancelScope] | None = None  # the latest connection attempt
+        self._attempt_ends_by = inf  # no renewal extends that attempt beyond this time
+        self._silent: Address | None = None
         self._untried: list[Host] = []  # still to be tried in this round
         self._round_deadline = inf  # when this round ends if no name is resolved
         self._next_addresses: list[Address] = []  # further addresses of the current host
@@ -150,13 +153,25 @@ class HostProvider:
         """Record a connection attempt. Its `timeout` may expire early if the host has priority or the address
         is unconfirmed, because an abandoned address often does not answer at all."""
         self._attempt = address, timeout
-        waiting = [*self._untried, *(other.host for other in self._next_addresses)]
+        self._attempt_ends_by = self._latest_end(address)
+        self.set_attempt_deadline(timeout.deadline)
+
+    def set_attempt_deadline(self, deadline: float) -> None:
+        """Let the current attempt last until `deadline`, unless it must end earlier or has already ended."""
+        assert self._attempt is not None
+        _, timeout = self._attempt
+        if not timeout.cancel_called:
+            timeout.deadline = min(deadline, self._attempt_ends_by)
+
+    def _latest_end(self, address: Address) -> float:
+        """Return when an attempt at `address` must end even if it makes progress."""
         if self._last_known.has_answered(address):
-            return
-        if not address.is_confirmed:
-            timeout.deadline = min(timeout.deadline, self._last_known.deadline)
-            waiting = self._last_known.waiting_hosts()
-        timeout.deadline = min(timeout.deadline, self._priority.deadline(address.host, waiting))
+            return inf
+        if address.is_confirmed:
+            waiting = [*self._untried, *(other.host for other in self._next_addresses)]
+            return self._priority.deadline(address.host, waiting)
+        waiting = self._last_known.waiting_hosts()
+        return min(self._last_known.deadline, self._priority.deadline(address.host, waiting))
 
     def replace(self, hosts: list[Host]) -> None:
         """Use these hosts from now on, and try them at once."""
@@ -183,9 +198,14 @@ class HostProvider:
         self._next_addresses.clear()
         self._last_known.begin_round([])
         self._last_known.end_search()
+        self._silent = None
         self._has_connected = True
         self._connected_at = trio.current_time()
         self._session_timeout = session_timeout
+
+    def try_last(self, address: Address) -> None:
+        """Try this address, whose server has fallen silent, after the other addresses of its host."""
+        self._silent = address._replace(is_confirmed=True)
 
     def try_next(self, address: Address) -> None:
         """Try this address next."""
@@ -266,7 +286,8 @@ class HostProvider:
         self._round_deadline = -inf  # one lookup has finished, so do not wait for slow ones
         if lookup.addresses:
             self._move_to_end(host)
-            self._next_addresses = lookup.addresses.copy()
+            # The addresses are taken from the end of the list.
+            self._next_addresses = sorted(lookup.addresses, key=lambda address: address != self._silent)
             self._last_known.cancel_backoff()
 
     def _try_early(self, addresses: list[Address]) -> None:

@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from math import inf
 from typing import Final
 
-from coord.client.connection.hosts import Address, Host
+from coord.client.connection.hosts import LOCAL_PORT, Address, Host
 from coord.client.connection.tls_errors import describe_tls_error
 from coord.internal.doubling_pause import DoublingPause
 from coord.wire.records import in_hex
@@ -32,6 +32,8 @@ ROUNDS_BEHIND_MIN: Final = 3
 LOGGED_FAILURES_MAX: Final = 100
 """How many single attempts are logged in one outage."""
 START_ADVICE: Final = 'to start a server, run `coord serve` (it uses port 2181), or connect to "local:"'
+TIMED_OUT: Final = "no answer in time"
+DISTANCE_ADVICE: Final = "if the servers are far away, increase connect_timeout"
 
 
 class Outage:
@@ -96,8 +98,14 @@ class Outage:
             return ""
         self._next_warning_at = now + self._warning_interval.take()
         after = f" after {now - self._began_at:.0f} s" if now > self._began_at else ""
-        advice = f"; {START_ADVICE}" if not self.has_reached_server and _lacks_local_server(reasons) else ""
-        return f"{_format_reasons(reasons)}; still trying{after}{advice}"
+        return f"{_format_reasons(reasons)}; still trying{after}{self._advice(reasons)}"
+
+    def _advice(self, reasons: dict[Address, str]) -> str:
+        if not self.has_reached_server and _lacks_local_server(reasons):
+            return f"; {START_ADVICE}"
+        if any(why == TIMED_OUT and address.host.port != LOCAL_PORT for address, why in reasons.items()):
+            return f"; {DISTANCE_ADVICE}"
+        return ""
 
     def is_data_lost(self, now: float, seconds: float) -> bool:
         """Whether all hosts have been behind for at least `seconds` and `ROUNDS_BEHIND_MIN` rounds."""

@@ -34,7 +34,7 @@ from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected
 from coord.server.network.handshake import UNKNOWN_ID, Identity, dial_back_result, initiate_client_handshake
 from coord.server.network.member_names import Resolver
 from coord.server.network.member_sockets import CONNECT_ERRORS, describe_connect_error
-from coord.server.network.member_tls import MemberTls
+from coord.server.network.member_tls import MemberTls, OnAnswer, ignore_answer
 
 if TYPE_CHECKING:
     from coord.replica.members.membership import Members
@@ -257,15 +257,17 @@ class Discovery:
             results.responses.append(response)
             await trio.aclose_forcefully(stream)
 
-    async def _open(self, address: Address, own_info: OwnPeerInfo) -> tuple[trio.abc.Stream, ProbeResponse]:
+    async def _open(
+        self, address: Address, own_info: OwnPeerInfo, on_answer: OnAnswer = ignore_answer
+    ) -> tuple[trio.abc.Stream, ProbeResponse]:
         """Connect and perform the handshake. Raises `PeerRejected`, `OSError` and `trio.TooSlowError`."""
         with trio.fail_after(MEMBER_CONNECT_SECONDS):
             plain = await trio.open_tcp_stream(address.ip, address.host.port)
         local_ip = endpoint_ip(plain.socket.getsockname)  # If this is "", the handshake fails anyway.
         try:
-            stream = await self._tls.connect(plain, address.host.name)
+            stream = await self._tls.connect(plain, address.host.name, on_answer)
             member, peer_info = await initiate_client_handshake(
-                stream, self._me, lambda: self._with_host_name(own_info())
+                stream, self._me, lambda: self._with_host_name(own_info()), on_answer
             )
         except BaseException:
             await trio.aclose_forcefully(plain)
@@ -288,9 +290,9 @@ class Discovery:
         # The client dials the IP addresses that answered, but certificates are checked against the names.
         named = {Host(peer.address.ip, peer.address.host.port): peer.address for peer in responses}
 
-        async def open_stream(address: Address) -> trio.abc.Stream:
+        async def open_stream(address: Address, on_answer: OnAnswer) -> trio.abc.Stream:
             try:
-                return (await self._open(named[address.host], own_info))[0]
+                return (await self._open(named[address.host], own_info, on_answer))[0]
             except (PeerRejected, trio.TooSlowError) as error:
                 raise OSError(str(error)) from None
 

@@ -37,6 +37,7 @@ log = logging.getLogger("coord.peers")
 
 LEADERLESS_MS: Final = 30_000
 """After this time without a leader, a member logs a warning that explains how to recover."""
+DISTANCE_ADVICE: Final = "if the members are far apart, increase heartbeatInterval on all of them"
 
 
 class RoleLog:
@@ -94,6 +95,7 @@ class RoleLog:
                     to_recover="start the other voters, or repair the network. Only if at least half of the "
                     "voters have permanently lost their data, stop all members and run `coord salvage` on "
                     "each",
+                    hint=DISTANCE_ADVICE,
                 ),
             )
 
@@ -157,7 +159,10 @@ class RoleLog:
         if isinstance(old, Following):
             event = "lost the leader" if old.established else "gave up joining a leader"
             reason = why_leader_lost(old, self._disconnect_reasons)
-            self._log_looking(f"{event}, looking for one", leader=old.leader, epoch=old.epoch, reason=reason)
+            hint = {} if old.epoch else {"hint": DISTANCE_ADVICE}
+            self._log_looking(
+                f"{event}, looking for one", leader=old.leader, epoch=old.epoch, reason=reason, **hint
+            )
         elif isinstance(old, Leading):
             event = "stepped down" if old.established else "gave up leading"
             reason = why_stepped_down(old, self._peer)

@@ -37,7 +37,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Container, Itera
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, replace
 from enum import Enum
-from functools import cached_property
+from functools import cached_property, partial
 from io import BytesIO
 from typing import Final, NamedTuple, TypeAlias
 
@@ -55,7 +55,7 @@ from coord.limits import (
 )
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected, check_compatible
 from coord.server.network.member_sockets import CONNECT_ERRORS, describe_connect_error
-from coord.server.network.member_tls import MemberTls
+from coord.server.network.member_tls import MemberTls, OnAnswer, ignore_answer
 from coord.server.network.tls_layer import HANDSHAKE_RECORD
 from coord.wire.frames import pack_frame
 from coord.wire.jute import INT
@@ -116,30 +116,48 @@ class Identity:
 
 
 async def initiate_handshake(
-    stream: trio.abc.Stream, me: Identity, purpose: Purpose, other: int, own_info: OwnPeerInfo = PeerInfo
+    stream: trio.abc.Stream,
+    me: Identity,
+    purpose: Purpose,
+    other: int,
+    own_info: OwnPeerInfo = PeerInfo,
+    on_answer: OnAnswer = ignore_answer,
 ) -> PeerInfo:
     """Run the opener's side with the member `other`, and return its `PeerInfo`. Raises `PeerRejected`."""
-    return (await _initiate(stream, me, purpose, other, own_info))[1]
+    return (await _initiate(stream, me, purpose, other, own_info, on_answer))[1]
 
 
 async def ask_for_id(
-    stream: trio.abc.Stream, me: Identity, purpose: Purpose, other: int, own_info: OwnPeerInfo
+    stream: trio.abc.Stream,
+    me: Identity,
+    purpose: Purpose,
+    other: int,
+    own_info: OwnPeerInfo,
+    on_answer: OnAnswer = ignore_answer,
 ) -> PeerInfo:
     """Like `initiate_handshake`, but the acceptor records nothing and closes the connection. An older version
     does that because this opener seems to support no feature level."""
     request = replace(own_info(), asks_for_id=True, feature_level_max=0)
-    return await initiate_handshake(stream, me, purpose, other, lambda: request)
+    return await initiate_handshake(stream, me, purpose, other, lambda: request, on_answer)
 
 
 async def initiate_client_handshake(
-    stream: trio.abc.Stream, me: Identity, own_info: OwnPeerInfo = PeerInfo
+    stream: trio.abc.Stream,
+    me: Identity,
+    own_info: OwnPeerInfo = PeerInfo,
+    on_answer: OnAnswer = ignore_answer,
 ) -> tuple[int, PeerInfo]:
     """Run the opener's side as a client. Return the acceptor's id and `PeerInfo`. Raises `PeerRejected`."""
-    return await _initiate(stream, me, Purpose.CLIENT, UNKNOWN_ID, own_info)
+    return await _initiate(stream, me, Purpose.CLIENT, UNKNOWN_ID, own_info, on_answer)
 
 
 async def _initiate(
-    stream: trio.abc.Stream, me: Identity, purpose: Purpose, other: int, own_info: OwnPeerInfo
+    stream: trio.abc.Stream,
+    me: Identity,
+    purpose: Purpose,
+    other: int,
+    own_info: OwnPeerInfo,
+    on_answer: OnAnswer,
 ) -> tuple[int, PeerInfo]:
     with _handshake_timeout():
         nonce = _new_nonce()
@@ -154,6 +172,7 @@ async def _initiate(
                 raise PeerRejected(f"expected member {other} at this address, but member {peer_id} answered")
             exchange = _Exchange(purpose, me.my_id, peer_id, nonce, their_nonce)
             shared = exchange.find_shared_secret(me, "acceptor", proof)
+        on_answer()
         await send_frame(stream, [exchange.proof(shared, "opener")])
         mine = own_info()
         theirs = PeerInfo()
@@ -161,6 +180,7 @@ async def _initiate(
             await send_frame(stream, mine.encode())
             theirs = PeerInfo.decode(await receive_frame(stream, PEER_INFO_BYTES_MAX))
         check_compatible(mine, theirs)
+        on_answer()
         return peer_id, theirs
 
 
@@ -174,13 +194,15 @@ async def accept_handshake(
     *,
     rejection: str = "",
     allow_clients: bool = False,
+    on_step: Callable[[int], None] | None = None,
 ) -> AcceptedPeer:
     """Run the acceptor's side, and return the opener. Raises `PeerRejected`, with the id that it claims.
 
     The opener must be one of `others`, unless the configuration is replicated and the opener supports
     `PeerInfo`; then any id except this member's is accepted. `check` may reject an authenticated member. A
     non-empty `rejection` rejects every opener with that reason. If `allow_clients` is true, anyone who knows
-    the secret may connect as a client.
+    the secret may connect as a client. `on_step` gets the id that the opener claims, after its first message
+    and after its proof.
     """
     with _handshake_timeout():
         match await receive_frame(stream):
@@ -196,7 +218,10 @@ async def accept_handshake(
             async with _sending_rejection(stream):
                 if rejection:
                     raise PeerRejected(rejection)
-            theirs = await _authenticate_opener(stream, me, purpose, others, own_info, check, opening)
+            on_answer = ignore_answer if on_step is None else partial(on_step, peer_id)
+            theirs = await _authenticate_opener(
+                stream, me, purpose, others, own_info, check, opening, on_answer
+            )
             return AcceptedPeer(int(peer_id), theirs, purpose)
         except PeerRejected as error:
             error.member = peer_id if 0 <= peer_id <= MEMBER_ID_MAX else None
@@ -223,6 +248,7 @@ async def _authenticate_opener(
     own_info: OwnPeerInfo,
     check: PeerCheck | None,
     opening: _Opening,
+    on_answer: OnAnswer,
 ) -> PeerInfo:
     """Complete the acceptor's side after the first message, and return the opener's `PeerInfo`."""
     mine, theirs = own_info(), PeerInfo()
@@ -230,6 +256,7 @@ async def _authenticate_opener(
         # Above feature level 1, the configuration is replicated.
         accepts_any_id = mine.feature_level > 1 and opening.supports_peer_info
         _check_opening(me, purpose, None if accepts_any_id else others, opening)
+        on_answer()
         nonce = _new_nonce()
         exchange = _Exchange(purpose, opening.peer_id, me.my_id, opening.nonce, nonce)
         shown = me.secrets if opening.supports_peer_info else me.secrets[:1]
@@ -241,6 +268,7 @@ async def _authenticate_opener(
                 exchange.find_shared_secret(me, "opener", proof)
             case _:
                 raise PeerRejected("the peer's authentication response is malformed")
+        on_answer()
         if opening.supports_peer_info:
             theirs = PeerInfo.decode(await receive_frame(stream, PEER_INFO_BYTES_MAX))
         if check is not None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable, Collection
-from typing import Final
+from typing import Final, TypeAlias
 
 import trio
 
@@ -28,6 +28,13 @@ _CLOSED: Final = "the peer aborted the TLS handshake, which may have timed out"
 _SETTINGS_HINT: Final = "if this persists while the peer runs, check that it has sslQuorum or portUnification"
 """Only for outgoing connections: a peer that has begun a TLS handshake has the right settings."""
 
+OnAnswer: TypeAlias = Callable[[], None]
+"""Is called when the peer has answered a step of a handshake, so that the caller can renew a time limit."""
+
+
+def ignore_answer() -> None:
+    """The default `OnAnswer`, which does nothing."""
+
 
 class TlsStream(trio.abc.Stream):
     """TLS over a trio stream. Unlike `trio.SSLStream`, it exposes its TLS state, so that the server's socket
@@ -40,12 +47,15 @@ class TlsStream(trio.abc.Stream):
         """Decrypted bytes that have not been read yet."""
         self._sending = trio.Lock()
 
-    async def do_handshake(self) -> None:
+    async def do_handshake(self, on_answer: OnAnswer = ignore_answer) -> None:
         """Raises `trio.BrokenResourceError` with a readable reason."""
         self.layer.start_handshake()
         await self._flush()
-        while not self.layer.established:
+        await self._receive()
+        on_answer()
+        while not self.layer.established:  # TLS 1.2 needs a second round trip
             await self._receive()
+        on_answer()
 
     async def _receive(self) -> None:
         data = await self.transport.receive_some(RECEIVE_BYTES_MAX)
@@ -101,14 +111,18 @@ class MemberTls:
         )
         self._accepting = ReloadingContext(create_server_context, settings) if settings else None
 
-    async def connect(self, stream: trio.abc.Stream, host: str) -> trio.abc.Stream:
+    async def connect(
+        self, stream: trio.abc.Stream, host: str, on_answer: OnAnswer = ignore_answer
+    ) -> trio.abc.Stream:
         """Start TLS on an outgoing connection to `host`, if `sslQuorum` is set. Raises `PeerRejected`."""
         if self._connecting is None:
             return stream
         context, name = self._connecting.at(self._seconds()), name_to_check(host)
         layer = TlsLayer(context, server_side=False, server_hostname=name)
         with trio.move_on_after(PEER_HANDSHAKE_SECONDS):
-            return await _complete_tls_handshake(TlsStream(stream, layer), f"{_CLOSED}; {_SETTINGS_HINT}")
+            return await _complete_tls_handshake(
+                TlsStream(stream, layer), f"{_CLOSED}; {_SETTINGS_HINT}", on_answer
+            )
         raise PeerRejected(f"the TLS handshake timed out; {_SETTINGS_HINT}")
 
     async def accept(self, stream: trio.SocketStream) -> trio.abc.Stream:
@@ -168,10 +182,12 @@ class MemberTls:
         return False
 
 
-async def _complete_tls_handshake(stream: TlsStream, closed_reason: str) -> TlsStream:
+async def _complete_tls_handshake(
+    stream: TlsStream, closed_reason: str, on_answer: OnAnswer = ignore_answer
+) -> TlsStream:
     """Raises `PeerRejected`, with `closed_reason` if the peer closes the connection without a TLS alert."""
     try:
-        await stream.do_handshake()
+        await stream.do_handshake(on_answer)
     except trio.BrokenResourceError as error:
         if isinstance(error.__cause__, ssl.SSLError):
             raise PeerRejected(str(error)) from None

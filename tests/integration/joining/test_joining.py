@@ -56,6 +56,7 @@ class Machine:
         self._client_port = place.client_address[1]
         self.member: JoinedMember | None = None
         self.timings = HURRY
+        self.settings = {"tick_time_ms": 400}
         self._scope = trio.CancelScope()
         self._ended = trio.Event()
 
@@ -65,8 +66,8 @@ class Machine:
             data_dir=self.directory,
             client_port_address=HOST,
             client_port=self._client_port,
-            tick_time_ms=400,
             member_secret=SECRET,
+            **self.settings,
         )
 
     @asynccontextmanager

@@ -163,6 +163,7 @@ def renumber(member: Member | Client) -> None:
             learner.idle_ticks = learner.active_ticks = learner.unacknowledged_ticks = learner._late_ticks = 0
     elif isinstance(role, Following):
         role._ticks_left = 1
+        role._began_at = 0
 
 
 def restore_identity(member: Member | Client) -> None:

@@ -112,7 +112,7 @@ class ScheduledNetwork:
         """The schedule that chooses the next request, or None while the order does not matter."""
 
     def client(self, client_id: int) -> Client:
-        async def open_stream(address: Address) -> ClientStream:
+        async def open_stream(address: Address, on_answer: object) -> ClientStream:
             await trio.sleep_until(self.away_until[client_id])
             self.numbers[client_id] += 1
             stream = self.streams[client_id] = ClientStream(self, Link(client_id, self.numbers[client_id]))

@@ -654,7 +654,7 @@ async def test_a_slow_reader_is_notified_of_dropped_events(
 async def test_ctrl_c_is_not_raised_in_the_task_of_the_connector(autojump_clock: trio.abc.Clock) -> None:
     is_protected = []
 
-    async def open_stream(_address: object) -> None:
+    async def open_stream(*_: object) -> None:
         is_protected.append(trio.lowlevel.currently_ki_protected())
         raise ConnectionRefusedError
 

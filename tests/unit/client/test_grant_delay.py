@@ -40,7 +40,7 @@ class WithoutProbe(trio.abc.Stream):
         await self._stream.aclose()
 
 
-async def open_without_probe(address):
+async def open_without_probe(address, on_answer):
     return WithoutProbe(await open_stream(address))
 
 

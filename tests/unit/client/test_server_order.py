@@ -13,6 +13,7 @@ import pytest
 import trio
 import trio.testing
 
+from coord import SessionState
 from coord.client.client import Client
 from coord.client.connection.connector import Connector
 from coord.client.connection.host_provider import HostProvider
@@ -25,6 +26,8 @@ from tests.support.waiting import until
 from tests.unit.client.scripted import ScriptedServer
 
 NAMES = ("a", "b", "c", "d")
+ALL = "zk.test"
+"""A name with the addresses of all servers."""
 SRV = "dns-srv://_zookeeper._tcp.zk.test"
 seeds = pytest.mark.parametrize("seed", range(4))
 
@@ -39,9 +42,12 @@ class Site(trio.abc.HostnameResolver):
         self.lookup_seconds = dict.fromkeys(NAMES, 0)
         self.connect_seconds = 0
         self.lookups = Counter()
+        self.attempts = []
 
     async def getaddrinfo(self, host, *_):
         name = host.decode()
+        if name == ALL:
+            return [(await self.getaddrinfo(server.encode()))[0] for server in NAMES]
         self.lookups[name] += 1
         await trio.sleep(self.lookup_seconds[name])
         if name in self.unresolved:
@@ -55,6 +61,7 @@ class Site(trio.abc.HostnameResolver):
         return [SimpleNamespace(target=name, port=2181) for name in NAMES]
 
     async def open_stream(self, address):
+        self.attempts.append(address)
         await trio.sleep(inf if address.host.name in self.silent else self.connect_seconds)
         return await self.server.open_stream(address)
 
@@ -313,3 +320,33 @@ async def test_a_server_with_a_hung_disk_fails_the_probe(line, zxid):
         return client_end
 
     assert await query_serving_zxid(Address(Host("a", 2181), "127.0.0.2"), open_stream) == zxid
+
+
+# -- a server that has fallen silent --------------------------------------------------------------------
+
+
+async def position_of_the_former_server(site, seed, hosts, *, falls_silent) -> int:
+    """End a client's connection, and return at which attempt of the next round it tries the same address."""
+    site.server.silent = site.server.refusing = False
+    async with site.client(seed, hosts) as zk:
+        await zk.get("/a")
+        former = site.attempts[-1]
+        site.attempts.clear()
+        site.server.refusing = True
+        site.server.silent = falls_silent
+        if not falls_silent:
+            await site.server.drop()
+        await zk.session.state.wait_value(SessionState.SUSPENDED)
+        await until(lambda: former in site.attempts)
+    return site.attempts.index(former)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hosts", [ALL, SRV])
+@pytest.mark.parametrize(("falls_silent", "expected"), [(True, {3}), (False, {0, 1, 2, 3})])
+async def test_only_a_silent_address_is_tried_last(site, hosts, falls_silent, expected):
+    positions = {
+        await position_of_the_former_server(site, seed, hosts, falls_silent=falls_silent)
+        for seed in range(60)
+    }
+    assert positions == expected

@@ -23,6 +23,7 @@ COMMANDS = {
 }
 EVENTS = {
     *("tick", "report_disk_health", "receive_vote", "link_opened", "link_closed", "link_active", "receive"),
+    *("outgoing_handshake_advanced", "incoming_handshake_advanced"),
     *("fetched", "persisted"),
 }
 

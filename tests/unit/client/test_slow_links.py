@@ -1,0 +1,150 @@
+"""A client waits for a handshake or a download that makes progress, but not for a silent server."""
+
+from __future__ import annotations
+
+from math import inf
+
+import pytest
+import trio
+
+import coord
+from coord.client.protocol.credential_check import PING_FRAME
+from coord.client.protocol.session import Session
+from coord.security.sasl_settings import SaslSettings
+from coord.testing import embedded_server
+from coord.wire.frames import pack_frame
+from coord.wire.records import ConnectReply, Xid, pack_reply_header
+from tests.support.forwarding import HOST, Direction, forward, listen
+from tests.support.regions import linux_only, open_regions
+
+LOGIN = ("bob", "secret")
+USERS = SaslSettings(users=dict([LOGIN]))
+PONG = pack_frame(pack_reply_header(Xid.PING, 0, 0))
+CONNECTED = pack_frame(ConnectReply(0, 12_000, 7, bytes(16), False).encode())
+
+
+# -- handshakes -----------------------------------------------------------------------------------------
+
+
+async def connects(round_trip, **options) -> bool:
+    async with open_regions() as regions, embedded_server(sasl=USERS) as server:
+        regions.round_trip = round_trip
+        with trio.move_on_after(4):
+            async with coord.connect(server.connect_string, sasl=LOGIN, timeout=6, **options):
+                return True
+    return False
+
+
+@linux_only
+@pytest.mark.parametrize(
+    ("round_trip", "connect_timeout", "expected"),
+    [(0.4, None, True), (0.4, 1, False), (0.6, None, False), (0.6, 3, True)],
+)
+async def test_only_the_default_timeout_is_renewed(
+    autojump_clock, caplog, round_trip, connect_timeout, expected
+):
+    assert await connects(round_trip, connect_timeout=connect_timeout) is expected
+    assert ("increase connect_timeout" in caplog.text) is not expected
+
+
+@linux_only
+async def test_a_preferred_host_keeps_its_shorter_limit(autojump_clock):
+    async with (
+        open_regions() as regions,
+        embedded_server(sasl=USERS) as far,
+        embedded_server(sasl=USERS) as near,
+    ):
+        regions.round_trip = 0.4
+        hosts = [far.connect_string, near.connect_string]
+        with regions.enter("near", near.port):
+            async with coord.connect(hosts, prefer=far.connect_string, sasl=LOGIN, start_timeout=1.1) as zk:
+                assert zk.session.server == near.connect_string
+
+
+@pytest.mark.parametrize("pause", [inf, 0.3], ids=["frozen", "byte by byte"])
+async def test_a_server_that_completes_no_step_costs_a_sixth_of_the_timeout(autojump_clock, nursery, pause):
+    accepted_at = []
+
+    async def serve(stream):
+        accepted_at.append(trio.current_time())
+        for byte in CONNECTED:
+            await trio.sleep(pause)
+            await stream.send_all(bytes([byte]))
+
+    with pytest.raises(trio.TooSlowError):
+        async with coord.connect(f"{HOST}:{await listen(nursery, serve)}", timeout=12, start_timeout=3):
+            pass
+    first, second = accepted_at
+    assert second - first == pytest.approx(2, abs=0.06)
+
+
+# -- downloads ------------------------------------------------------------------------------------------
+
+
+class Narrow(Direction):
+    """Carries 1,000 bytes per second."""
+
+    async def deliver(self, data, sink):
+        for start in range(0, len(data), 500):
+            piece = data[start : start + 500]
+            await trio.sleep(len(piece) / 1000)
+            await sink.send_all(piece)
+
+
+async def test_a_long_download_keeps_the_session_but_not_the_lease(autojump_clock, nursery):
+    async def serve(near):
+        await forward(Direction(near), Narrow(await trio.open_tcp_stream(HOST, server.port)))
+
+    port = await listen(nursery, serve)
+    async with embedded_server(tick_time=2) as server, coord.connect(f"{HOST}:{port}") as zk:
+        await zk.create("/large", bytes(30_000), ephemeral=True)
+        await zk.get("/large")
+        assert zk.session.valid_until < trio.current_time()
+        assert await zk.exists("/large")
+        assert zk.session.generation == 1
+
+
+def connect(session, now):
+    session.attach(now)
+    session.outgoing(now)
+    session.receive(CONNECTED, now)
+
+
+@pytest.fixture
+def downloading():
+    """A session of 12 seconds, whose first ping's reply has arrived byte by byte, and is still incomplete."""
+    session = Session(12)
+    connect(session, 0)
+    session.lease.acks_reliable = True
+    pinged_at = []
+    for now in range(4, 13):
+        session.tick(now)
+        pinged_at += [now] * session.outgoing(now).count(PING_FRAME)
+        session.receive(PONG[now - 4 : now - 3], now)
+    assert pinged_at == [4, 8, 12]
+    return session
+
+
+@pytest.mark.parametrize("suspended", [0, 100])
+def test_each_reply_confirms_only_its_own_ping(downloading, suspended):
+    downloading.add_suspended_time(suspended)
+    ends = [downloading.lease.valid_until]
+    for data in PONG[9:], PONG, PONG, PONG:
+        downloading.receive(data, 13)
+        ends.append(downloading.lease.valid_until)
+    assert ends == [sent_at + 10 - suspended for sent_at in (0, 4, 8, 12, 12)]
+
+
+def test_the_pings_of_a_connection_end_with_it(downloading):
+    downloading.detach()
+    connect(downloading, 13)
+    assert downloading.next_tick == 17
+    downloading.tick(17)
+    downloading.receive(PONG, 18)
+    assert downloading.lease.valid_until == 27
+
+
+def test_a_download_that_stalls_is_left_after_a_sixth_of_the_timeout(downloading):
+    assert downloading.next_tick == 14
+    with pytest.raises(coord.ConnectionLost, match=r"silent for 2\.0 s"):
+        downloading.tick(14)

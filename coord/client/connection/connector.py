@@ -523,7 +523,7 @@ class Connector:
                 self._addresses.begin_attempt(address, timeout)
                 stream = await self._open_stream(address)
                 transport = transport_of(stream)
-                if isinstance(stream, trio.SSLStream):  # the kernel accepts TCP even for a frozen server
+                if isinstance(stream, trio.SSLStream) and self._counts_tls_as_progress:
                     self.handshake_advanced()
                 self._outage.has_reached_server = True
                 await self._handshake(transport, address)
@@ -571,6 +571,12 @@ class Connector:
             await self._receive(transport, check)
             if self._core.has_outgoing:  # a complete answer has led to the next step
                 self.handshake_advanced()
+
+    @property
+    def _counts_tls_as_progress(self) -> bool:
+        """A member without a leader completes TLS, too, as does a proxy for a frozen server. A session's
+        lease leaves no time to wait longer for the first such server."""
+        return self._core.id == 0 or self._outage.has_timed_out
 
     def handshake_advanced(self) -> None:
         """Record that the server has answered a step of the current attempt."""

@@ -33,7 +33,9 @@ LOGGED_FAILURES_MAX: Final = 100
 """How many single attempts are logged in one outage."""
 START_ADVICE: Final = 'to start a server, run `coord serve` (it uses port 2181), or connect to "local:"'
 TIMED_OUT: Final = "no answer in time"
-DISTANCE_ADVICE: Final = "if the servers are far away, increase connect_timeout"
+DISTANCE_ADVICE: Final = (
+    "if the servers are far away, increase the session timeout (and connect_timeout, if it is set)"
+)
 
 
 class Outage:
@@ -51,6 +53,7 @@ class Outage:
         self._logged: set[tuple[Address, str]] = set()  # the single attempts that were logged
         self.reachable: set[Address] = set()  # these accepted the connection, but the handshake failed
         self._rounds_behind: dict[Address, int] = {}  # counts consecutive rounds
+        self.has_timed_out = False  # whether any attempt of this outage has timed out
         self._all_behind_since = inf
         self._began_at = inf  # when the current outage (the time without a connection) began
         self._next_warning_at = -inf
@@ -67,6 +70,7 @@ class Outage:
     def record_failure(self, address: Address, why: str, *, reachable: bool = False) -> bool:
         """Record a failed attempt, and return whether it should be logged."""
         self._reasons[address] = why
+        self.has_timed_out |= why == TIMED_OUT
         if reachable and address.is_confirmed:
             self.reachable.add(address)
         if (address, why) in self._logged or len(self._logged) == LOGGED_FAILURES_MAX:

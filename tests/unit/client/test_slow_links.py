@@ -11,9 +11,11 @@ import coord
 from coord.client.protocol.credential_check import PING_FRAME
 from coord.client.protocol.session import Session
 from coord.security.sasl_settings import SaslSettings
+from coord.security.tls_context import create_server_context
 from coord.testing import embedded_server
 from coord.wire.frames import pack_frame
 from coord.wire.records import ConnectReply, Xid, pack_reply_header
+from tests.support.certificates import Authority
 from tests.support.forwarding import HOST, Direction, forward, listen
 from tests.support.regions import linux_only, open_regions
 
@@ -44,7 +46,7 @@ async def test_only_the_default_timeout_is_renewed(
     autojump_clock, caplog, round_trip, connect_timeout, expected
 ):
     assert await connects(round_trip, connect_timeout=connect_timeout) is expected
-    assert ("increase connect_timeout" in caplog.text) is not expected
+    assert ("increase the session timeout" in caplog.text) is not expected
 
 
 @linux_only
@@ -76,6 +78,33 @@ async def test_a_server_that_completes_no_step_costs_a_sixth_of_the_timeout(auto
             pass
     first, second = accepted_at
     assert second - first == pytest.approx(2, abs=0.06)
+
+
+@linux_only
+async def test_a_server_that_stalls_after_tls_does_not_delay_a_failover(autojump_clock, nursery, tmp_path):
+    """A later attempt gets more time, because the server may be waiting for a distant leader."""
+    tls = Authority(tmp_path).server_settings(protocols=("TLSv1.3",))
+    context = create_server_context(tls)
+    accepted_at = []
+
+    async def serve(plain):
+        accepted_at.append(trio.current_time())
+        stream = trio.SSLStream(plain, context, server_side=True)
+        await stream.receive_some()
+        await trio.sleep(1)
+        await stream.send_all(CONNECTED)
+        if len(accepted_at) > 1:
+            await trio.sleep_forever()
+
+    hosts = f"{HOST}:{await listen(nursery, serve)}"
+    async with open_regions() as regions:
+        regions.round_trip = 0.4
+        async with coord.connect(hosts, tls=tls, timeout=12, start_timeout=3) as zk:
+            with trio.fail_after(6):
+                await zk.session.state.wait_value(coord.SessionState.SUSPENDED)
+                await zk.session.state.wait_value(coord.SessionState.CONNECTED)
+    _, stalled, resumed = accepted_at
+    assert resumed - stalled == pytest.approx(2, abs=0.06)
 
 
 # -- downloads ------------------------------------------------------------------------------------------

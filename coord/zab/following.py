@@ -163,8 +163,11 @@ class Following:
             return
         self.link = None
         if self._epoch:
-            # Before NewEpoch, the link is opened again instead: the leader may not know yet that it leads.
             self._peer.start_election()
+        else:
+            # The link is opened again, because the leader may not know yet that it leads. It may never lead,
+            # so the renewals no longer count.
+            self._ticks_left = self._began_at + self._peer.timing.handshake_timeout - self._peer.ticks
 
     def link_active(self, link: Link) -> None:
         if link != self.link:

@@ -40,6 +40,16 @@ def test_a_follower_counts_only_the_steps_of_one_handshake(peer, interval):
     )
 
 
+def test_a_member_that_answers_but_does_not_lead_gains_no_time(peer):
+    def refuse_link():
+        peer.outgoing_handshake_advanced()
+        peer.link_opened(LINK)
+        peer.link_closed(LINK)
+
+    peer.follow(1)
+    assert ticks_in_role(peer, refuse_link, SLOW) == TIMEOUT
+
+
 def test_a_leader_that_only_pings_loses_its_follower(peer):
     peer.follow(1)
     peer.link_opened(LINK)

@@ -574,9 +574,9 @@ class Connector:
 
     @property
     def _counts_tls_as_progress(self) -> bool:
-        """A member without a leader completes TLS, too, as does a proxy for a frozen server. A session's
-        lease leaves no time to wait longer for the first such server."""
-        return self._core.id == 0 or self._outage.has_timed_out
+        """A member without a leader completes TLS, too, as does a proxy for a frozen server. A running
+        lease leaves no time to wait longer for such a server."""
+        return self._core.lease.valid_until < trio.current_time()
 
     def handshake_advanced(self) -> None:
         """Record that the server has answered a step of the current attempt."""

@@ -53,7 +53,6 @@ class Outage:
         self._logged: set[tuple[Address, str]] = set()  # the single attempts that were logged
         self.reachable: set[Address] = set()  # these accepted the connection, but the handshake failed
         self._rounds_behind: dict[Address, int] = {}  # counts consecutive rounds
-        self.has_timed_out = False  # whether any attempt of this outage has timed out
         self._all_behind_since = inf
         self._began_at = inf  # when the current outage (the time without a connection) began
         self._next_warning_at = -inf
@@ -70,7 +69,6 @@ class Outage:
     def record_failure(self, address: Address, why: str, *, reachable: bool = False) -> bool:
         """Record a failed attempt, and return whether it should be logged."""
         self._reasons[address] = why
-        self.has_timed_out |= why == TIMED_OUT
         if reachable and address.is_confirmed:
             self.reachable.add(address)
         if (address, why) in self._logged or len(self._logged) == LOGGED_FAILURES_MAX:

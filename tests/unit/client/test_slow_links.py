@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from math import inf
 
 import pytest
@@ -82,7 +83,7 @@ async def test_a_server_that_completes_no_step_costs_a_sixth_of_the_timeout(auto
 
 @linux_only
 async def test_a_server_that_stalls_after_tls_does_not_delay_a_failover(autojump_clock, nursery, tmp_path):
-    """A later attempt gets more time, because the server may be waiting for a distant leader."""
+    """After the lease, an attempt gets more time, because the server may be waiting for a distant leader."""
     tls = Authority(tmp_path).server_settings(protocols=("TLSv1.3",))
     context = create_server_context(tls)
     accepted_at = []
@@ -100,11 +101,11 @@ async def test_a_server_that_stalls_after_tls_does_not_delay_a_failover(autojump
     async with open_regions() as regions:
         regions.round_trip = 0.4
         async with coord.connect(hosts, tls=tls, timeout=12, start_timeout=3) as zk:
-            with trio.fail_after(6):
+            with trio.fail_after(13):
                 await zk.session.state.wait_value(coord.SessionState.SUSPENDED)
                 await zk.session.state.wait_value(coord.SessionState.CONNECTED)
-    _, stalled, resumed = accepted_at
-    assert resumed - stalled == pytest.approx(2, abs=0.06)
+    durations = [later - earlier for earlier, later in pairwise(accepted_at[1:])]
+    assert durations == pytest.approx([2, 2, 2, 2], abs=0.41)  # each includes a backoff
 
 
 # -- downloads ------------------------------------------------------------------------------------------

@@ -100,7 +100,7 @@ class MultiLock(Holder):
             await self.body(Grants(grants))
 
     async def occupy(self):
-        async with self.api.Lock(self.zk, f"{self.path}-second") as grant:
+        async with self.api.Lock(self.zk, f"{self.path}-second", **self.pick("layout")) as grant:
             await self.body(grant)
 
 

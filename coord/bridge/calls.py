@@ -180,11 +180,16 @@ class CancellableCall(CallFuture[T], ABC):
         try:
             return super().result()
         except BaseException:
-            interrupted = not self.done()
-            self.cancel_and_wait()
-            if interrupted and (error := self.exception()) is not None:
-                _warn_of_hidden_error(error)
+            self.discard_result()
             raise
+
+    def discard_result(self) -> None:
+        """Like `cancel_and_wait`, for a caller that will raise another exception instead of the call's. If
+        the call still ends with an error of a user callback, log that error."""
+        was_running = not self.done()
+        self.cancel_and_wait()
+        if was_running and (error := self.exception()) is not None:
+            _warn_of_hidden_error(error)
 
     def cancel_and_wait(self) -> None:
         """Cancel the call and, unless the caller must not wait, wait until it has ended. If this wait is

@@ -210,7 +210,7 @@ def call(
         raise
     except BaseException:
         if not portal.is_forked:
-            task_call.cancel_and_wait()
+            task_call.discard_result()
             if channel is not None:
                 keep_unread(channel, task_call)
         raise

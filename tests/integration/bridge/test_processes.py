@@ -278,6 +278,28 @@ with connect(HOSTS, timeout=60) as zk:
     assert errors.endswith("OSError: the disk is full\n")
 
 
+def test_that_error_is_logged_if_the_signal_precedes_the_callers_wait(server: EmbeddedServer) -> None:
+    """On a busy machine, the function can start before its caller has begun to wait for it."""
+    text = """
+leading = threading.Event()
+def lead(term):
+    leading.set()
+    term.wait_lost()
+    raise OSError("the disk is full")
+def exit_once_the_call_has_started(frame, event, argument):
+    if (event, frame.f_code.co_name) == ("return", "start_call"):
+        leading.wait()
+        sys.exit(0)
+with connect(HOSTS, timeout=60) as zk:
+    election = blocking.Election(zk, "/lead")
+    sys.setprofile(exit_once_the_call_has_started)
+    election.run(lead)
+"""
+    status, _, errors = Script(text, server.connect_string).ends()
+    assert status == 0
+    assert errors.count("a function raised an exception after it was asked to stop: OSError") == 1
+
+
 def test_a_second_ctrl_c_leaves_a_function_that_cannot_be_interrupted(
     server: EmbeddedServer, zk: Client
 ) -> None:

@@ -111,6 +111,17 @@ def test_messages_may_arrive_byte_by_byte(messages: list[Message]) -> None:
     assert found == messages
 
 
+@given(st.lists(MESSAGES, min_size=2, max_size=4), st.integers(2, 40))
+def test_a_read_may_end_one_message_and_begin_the_next(messages: list[Message], size: int) -> None:
+    reader = MessageReader(ALL)
+    data = encoded(*messages)
+    found: list[Message] = []
+    for start in range(0, len(data), size):
+        found += reader.receive(data[start : start + size])
+        assert reader.receive(b"") == [], "TLS passes no data on until a record is complete"
+    assert found == messages
+
+
 @given(MESSAGES)
 def test_a_message_is_one_cbor_item_a_frame(message: Message) -> None:
     """Also for large payloads, which are encoded by hand."""

@@ -26,6 +26,8 @@ from coord.replica.members.replica_messages import (
     encode,
 )
 from coord.wire.client_names import sanitize_name
+from coord.wire.log_entry import Request, columns_of
+from coord.wire.records import Id
 from tests.unit.wire.test_log_entry import ANYTHING, LONGS, REQUESTS
 
 IDS = st.lists(LONGS, max_size=5).map(tuple)
@@ -67,6 +69,15 @@ def test_an_accepted_message_can_be_encoded_again(kind: str, value: Any) -> None
     except ProtocolError:
         return
     assert decode(encode(message)) == message
+
+
+@pytest.mark.parametrize("size", [0, 23, 24, 255, 256, 65535, 65536])
+def test_a_lone_write_is_forwarded_in_the_encoding_of_cbor2(size: int) -> None:
+    for identities in ((), (Id("ip", "::1"), Id("digest", "ann:ü"))):
+        request: Request = (-5, 2**60, -11, identities, bytes(size))
+        encoded = encode(Forward([request]))
+        assert encoded == cbor2.dumps(["forward", columns_of([request])])
+        assert decode(encoded) == Forward([request])
 
 
 def test_the_names_from_another_member_are_sanitized() -> None:

@@ -40,6 +40,9 @@ ITERATION_BUDGET = 2000
 """The budget of a loop iteration, in cost units. After it is used up, each further connection is still served
 one cheap request, so that pings and short reads do not wait behind a few busy clients."""
 
+EXTRA_POLLS_MAX = 3
+"""How often an iteration of a member looks for further writes before it forwards or proposes a batch."""
+
 CHEAP_COST_MAX = 64
 """The highest cost of a cheap request. A read that costs more waits in a queue of the scheduler."""
 

@@ -77,9 +77,9 @@ class CommandHandler(Protocol[Client_contra]):
 
 class ConnectionContext(Generic[Client]):
     now_ms = 0
-    """The start of the current iteration on the monotonic clock, for latencies and timeouts."""
+    """The time of the latest input on the monotonic clock, for latencies and timeouts."""
     wall_ms = 0
-    """The start of the current iteration in Unix time. Proposals get this timestamp."""
+    """The time of the latest input in Unix time. Proposals get this timestamp."""
     may_answer = True
     """Whether clients may be answered now; see `update_may_answer`."""
     draining = False
@@ -130,10 +130,9 @@ class ConnectionContext(Generic[Client]):
 
     # -- iterations ------------------------------------------------------------------------------------
 
-    def begin_iteration(self, now_ms: int, wall_ms: int) -> None:
-        """Take the time from the I/O layer, and reset the work budgets."""
+    def set_time(self, now_ms: int, wall_ms: int) -> None:
+        """Take the time from the I/O layer."""
         self.now_ms, self.wall_ms = now_ms, wall_ms
-        self.scheduler.begin_iteration()
 
     def take_dirty(self) -> list[Client]:
         dirty, self.dirty = self.dirty, []

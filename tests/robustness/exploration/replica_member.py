@@ -83,7 +83,8 @@ class ReplicaMember(Member):
         self.replica = Replica(
             self.config, peer, Machine(), history, secret=bytes(32), boot=self.boot * 8 + self.id
         )
-        self.replica.context.begin_iteration(1, NOW_MS)
+        self.replica.context.set_time(1, NOW_MS)
+        self.replica.scheduler.begin_iteration()
         if self.config.rules_max > 1:
             peer_info = self.replica.members.peer_info()
             self.replica.members.peer_infos = dict.fromkeys(self.first.members, peer_info)

@@ -43,7 +43,8 @@ class MemoryServer(ReplicaMember):
 
     def _collect_output(self) -> None:
         elapsed_ms = int(trio.current_time() * 1000)
-        self.replica.context.begin_iteration(1 + elapsed_ms, NOW_MS + elapsed_ms)
+        self.replica.context.set_time(1 + elapsed_ms, NOW_MS + elapsed_ms)
+        self.replica.scheduler.begin_iteration()
         super()._collect_output()
         if self.writes is not None:
             self.written()

@@ -218,6 +218,14 @@ class ClusterNetwork:
         is_too_large = route in self._size_limits and size_of(end.incoming[0]) > self._size_limits[route]
         return is_too_large or not self.reaches(*route)
 
+    def take_due(self, end: Endpoint, ticks: float) -> list[Any]:
+        """Remove and return the messages for this end, if they all arrive within `ticks` from now."""
+        messages = []
+        if end.last_arrival <= self._timeline.now + ticks:
+            while end.open and end.incoming and end.incoming[0] is not None and not self._is_stuck(end):
+                messages.append(end.incoming.popleft())
+        return messages
+
     def _deliver_part(self, end: Endpoint, incarnation: int) -> None:
         member = end.member
         if not end.open or not end.incoming or member.incarnation != incarnation:

@@ -36,7 +36,9 @@ def test_no_seed_fails() -> None:
     sessions = {"sessions expired", "sessions resumed", "sessions closed"}
     requests = {"linearizable reads", "events", "local writes"}
     messages = {"Truncate", "Install", "Payload", "EarlyCommit", "RelayedPayload"}
-    run_until_seen(sessions | requests | messages, lambda seed: checked_events("members", seed), at_least=7)
+    polls = {"messages in further polls", "requests in further polls"}
+    events = sessions | requests | messages | polls
+    run_until_seen(events, lambda seed: checked_events("members", seed), at_least=7)
 
 
 @pytest.mark.slow

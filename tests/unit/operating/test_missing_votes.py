@@ -138,7 +138,8 @@ def test_a_leader_that_loses_its_only_voting_follower_logs_the_missing_vote(capl
     assert stepped_down["reason"] == "lost contact with the quorum"
     assert stepped_down["without_vote"] == "2"
 
-    voter.replica.context.begin_iteration(voter.replica.now_ms + LEADERLESS_MS, 0)
+    voter.replica.context.set_time(voter.replica.now_ms + LEADERLESS_MS, 0)
+    voter.replica.scheduler.begin_iteration()
     role_log.update()
     [warning] = logged_fields(caplog, "this member still has no leader")
     assert warning["without_vote"] == "2"

@@ -106,7 +106,8 @@ def test_a_member_with_data_and_without_a_leader_names_salvage(caplog: pytest.Lo
     watched = Watched(caplog)
 
     def warnings_at(seconds: int) -> list[str]:
-        watched.member.replica.context.begin_iteration(seconds * 1000, 0)
+        watched.member.replica.context.set_time(seconds * 1000, 0)
+        watched.member.replica.scheduler.begin_iteration()
         return [what["to_recover"] for _, what in watched.said() if "to_recover" in what]
 
     assert warnings_at(0) == warnings_at(100) == []  # it has no data

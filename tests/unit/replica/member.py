@@ -167,7 +167,8 @@ class Member:
             for connection in dirty:
                 if connection.transport is not None:
                     connection.transport.flush()
-            service.begin_iteration(service.now_ms, service.wall_ms)
+            service.set_time(service.now_ms, service.wall_ms)
+            service.scheduler.begin_iteration()
             self.replica.scheduler.run()
 
     def open_client(self, timeout_ms: int = 5000) -> FakeClient:

@@ -186,7 +186,8 @@ def play(member: Member, readers: list[Reader], data: bytes) -> None:
         lambda: [reader.connection.receive(data) for reader in readers],
         member.replica.scheduler.run,
     ):
-        service.begin_iteration(service.now_ms + 1, service.wall_ms + 1)
+        service.set_time(service.now_ms + 1, service.wall_ms + 1)
+        service.scheduler.begin_iteration()
         begin()
         iteration.run_iteration(member.replica, disk)
 
@@ -301,7 +302,8 @@ class SaturatedServer:
         replica = self.member.replica
         self.writer.unread = self._writes
         for begin in (self._poll, replica.scheduler.run):
-            replica.context.begin_iteration(replica.now_ms + 1, replica.wall_ms + 1)
+            replica.context.set_time(replica.now_ms + 1, replica.wall_ms + 1)
+            replica.scheduler.begin_iteration()
             begin()
             iteration.run_iteration(replica, DurableAtOnce())
 

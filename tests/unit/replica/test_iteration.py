@@ -92,8 +92,7 @@ def test_what_is_applied_between_members_and_clients_is_counted_in_that_iteratio
     iteration.run_iteration(voter.replica, disk)
     (zxid,) = appended(voter)
     voter.peer.receive(links[2], Ack(zxid))
-    voter.replica.exchange_messages()  # as the selector does when members and clients are ready together
-    voter.replica.apply_committed()
+    iteration.apply_messages(voter.replica)  # as the selector does if members and clients are ready together
     iteration.run_iteration(voter.replica, disk)
     voter.replica.context.wall_ms += 10_000
     latency = voter.replica.stats.propagation_latency

@@ -61,7 +61,8 @@ def member() -> Member:
 
 
 def one_turn(member: Member) -> None:
-    member.replica.context.begin_iteration(member.replica.now_ms + 1, member.replica.wall_ms + 1)
+    member.replica.context.set_time(member.replica.now_ms + 1, member.replica.wall_ms + 1)
+    member.replica.scheduler.begin_iteration()
     member.replica.scheduler.run()
     for connection in member.replica.context.take_dirty():
         if connection.transport is not None:

@@ -379,7 +379,8 @@ def test_many_clients_share_an_iteration_and_each_is_answered_in_it() -> None:
     member = Member(max_client_cnxns=0)
     greedy = [member.open_client() for _ in range(50)]
     look = pack_frame(b"\0\0\0\7\0\0\0\3" + PathWatchRequest("/", False).encode())
-    member.replica.context.begin_iteration(1, 1)
+    member.replica.context.set_time(1, 1)
+    member.replica.scheduler.begin_iteration()
     before = [client.connection.stats.sent for client in greedy]
     for client in greedy:
         client.connection.receive(look * CONNECTION_SHARE)
@@ -388,7 +389,8 @@ def test_many_clients_share_an_iteration_and_each_is_answered_in_it() -> None:
     assert min(served) == 1
     for client in greedy:
         client.connection.resume()
-    member.replica.context.begin_iteration(2, 2)
+    member.replica.context.set_time(2, 2)
+    member.replica.scheduler.begin_iteration()
     member.replica.scheduler.run()
     again = [one.connection.stats.sent - so_far for one, so_far in zip(greedy, before, strict=True)]
     shares = [now - earlier for now, earlier in zip(again, served, strict=True)]

@@ -38,7 +38,7 @@ from tests.robustness.simulation.consensus_checker import require
 from tests.robustness.simulation.full_stack.disk import ImageDisk
 from tests.robustness.simulation.member import Member
 from tests.robustness.simulation.network import Endpoint
-from tests.robustness.simulation.trace import format_zxid
+from tests.robustness.simulation.trace import describe, format_zxid
 
 if TYPE_CHECKING:
     from tests.robustness.simulation.full_stack.ensemble import Ensemble
@@ -47,6 +47,8 @@ EXPIRY_TICK = ZAB_TICKS_PER_HEARTBEAT * HEARTBEATS_PER_TICK / EXPIRY_TICKS_PER_T
 MS_PER_TICK = 50
 STEP = 0.1
 """The duration, in ticks, of one step of an entry that is applied in several steps."""
+ITERATION = 0.1
+"""An iteration that polls again also receives the messages that arrive within this many ticks."""
 EPOCH_MS = 1_700_000_000_000
 
 
@@ -254,7 +256,8 @@ class FullMember(Member):
         replica, now_ms = self.replica, int(self._ensemble.now * MS_PER_TICK)
         if 0 < replica.now_ms < now_ms - self._ensemble.config.peer_timeout_ms:
             replica.on_resume()
-        replica.context.begin_iteration(now_ms, EPOCH_MS + now_ms)
+        replica.context.set_time(now_ms, EPOCH_MS + now_ms)
+        replica.scheduler.begin_iteration()
 
     def _expiry_tick(self) -> None:
         self._later(self.clock_rate * EXPIRY_TICK, self._expiry_tick)
@@ -274,7 +277,7 @@ class FullMember(Member):
     def receive_from_client(self, end: Endpoint, data: bytes) -> None:
         self._begin_iteration()
         self._transports[end].receive(data)
-        self._process_outputs()
+        self._process_outputs(sender=end)
 
     def client_gone(self, end: Endpoint) -> None:
         self._begin_iteration()
@@ -293,10 +296,12 @@ class FullMember(Member):
 
     # -- iterations -------------------------------------------------------------------------------------
 
-    def _process_outputs(self) -> None:
+    def _process_outputs(self, sender: Endpoint | None = None) -> None:
+        """Run an iteration. `sender` is the client whose data has caused it, if any."""
         replica = self.replica
         self._begin_iteration()
-        iteration.run_iteration(replica, self)
+        poll = partial(self._poll_again, {sender})
+        iteration.run_iteration(replica, self, self._send, poll=poll)
         replica.exchange_messages()
         self._update_links()
         self._finish_iteration()
@@ -305,6 +310,26 @@ class FullMember(Member):
             self._later(0.0 if replica.is_consistent else STEP, self._resume_stalled)
         for zxid, fingerprint in replica.log_rolling.take(self.peer.history.durable):
             self._later(self._random.expovariate(0.2), partial(self._take_snapshot, zxid, fingerprint))
+
+    def _poll_again(self, clients_read: set[Endpoint | None]) -> bool:
+        """Receive further messages within an iteration, in the selector's order; see `iteration.Poll`."""
+        ensemble = self._ensemble
+        take_due = partial(ensemble.network.take_due, ticks=ITERATION)
+        messages = [(end, message) for end in self._ends.values() for message in take_due(end)]
+        unread = [end for end in self._transports if end not in clients_read]
+        requests = [(end, data) for end in unread for data in take_due(end)]
+        for end, message in messages:
+            ensemble.note(self.id, "<- %d  %s, in a further poll", end.link.member, describe(message))
+            ensemble.counts["messages in further polls"] += 1
+            self.peer.receive(end.link, message)
+        if messages and requests:
+            iteration.apply_messages(self.replica)
+        for end, data in requests:
+            ensemble.counts["requests in further polls"] += 1
+            clients_read.add(end)
+            if end in self._transports:
+                self._transports[end].receive(data)
+        return bool(messages or requests)
 
     def _resume_stalled(self) -> None:
         self._resuming = False

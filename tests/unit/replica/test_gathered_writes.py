@@ -107,10 +107,19 @@ def test_a_single_writer_causes_no_poll() -> None:
     assert [len(batch) for batch in forwarded(follower.voter)] == [2]
 
 
+def test_a_read_beside_writes_in_flight_causes_no_poll() -> None:
+    follower = Follower()
+    follower.eve.send(Op.EXISTS, PathWatchRequest("/", False))
+    follower.run_iteration()
+    assert follower.polls == 0
+    assert xids(follower.eve) == [1]
+
+
 def test_a_stream_of_writes_cannot_postpone_the_batch() -> None:
     follower = Follower()
+    write(follower.joe)
     follower.run_iteration(*[lambda: write(follower.eve)] * 100)
-    assert [len(batch) for batch in forwarded(follower.voter)] == [EXTRA_POLLS_MAX]
+    assert [len(batch) for batch in forwarded(follower.voter)] == [1 + EXTRA_POLLS_MAX]
 
 
 def test_the_polls_end_with_the_budget_of_the_iteration() -> None:
@@ -123,6 +132,7 @@ def test_the_polls_end_with_the_budget_of_the_iteration() -> None:
         follower.eve.connection.receive(read * CONNECTION_SHARE)
         follower.joe.connection.receive(read * CONNECTION_SHARE)
 
+    write(follower.ann)
     follower.run_iteration(read_much, read_much)
     assert follower.polls == 1
 
@@ -135,6 +145,7 @@ def test_heartbeats_and_acknowledgements_precede_the_polls() -> None:
     follower.receive(Append(proposal))
     follower.voter.replica.persisted(follower.voter.replica.take_writes().ticket)
     follower.receive(Ping(7))
+    write(follower.joe)
     sent: list[object] = []
     sent_before_the_poll: list[object] = []
     follower.run_iteration(
@@ -183,5 +194,6 @@ def test_there_is_no_poll_in_the_middle_of_a_long_entry() -> None:
     follower.receive(Commit(closing.last_zxid))
     iteration.run_iteration(voter.replica, HungDisk())
     assert not voter.replica.is_consistent
+    write(follower.joe)
     follower.run_iteration()
     assert follower.polls == 0

@@ -41,7 +41,7 @@ ITERATION_BUDGET = 2000
 one cheap request, so that pings and short reads do not wait behind a few busy clients."""
 
 EXTRA_POLLS_MAX = 3
-"""How often an iteration of a member looks for further writes before it forwards or proposes a batch."""
+"""The maximum number of times that a member polls for more writes before it forwards or proposes a batch."""
 
 CHEAP_COST_MAX = 64
 """The highest cost of a cheap request. A read that costs more waits in a queue of the scheduler."""

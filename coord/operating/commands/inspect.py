@@ -110,7 +110,8 @@ dataDir or an archive). For a directory, every file is listed, and the sizes com
 For a data directory, the first line has the highest fencing token that its history can have granted.
 
 --log prints the clients' write requests in order: time, zxid, session, identity, operation, path and data
-size. Rejected requests (with a wrong version, for example) are included.
+size. Rejected requests (with a wrong version, for example) are included. If the server has a separate
+dataLogDir, pass that as PATH.
 
 Exit status: 0 if everything is intact, 1 if a file is damaged or unreadable, 2 for invalid arguments.
 """
@@ -257,7 +258,8 @@ class Inspector:
 
     def print_log(self, path: Path, below: str) -> None:
         """Print the logged requests for the znode `below` and its descendants. Continue after damage."""
-        segments, reported = find_files(path).segments if path.is_dir() else [path], ""
+        segments = _segments_in(path) if path.is_dir() else [path]
+        reported = ""
         while segments:
             try:
                 for batch in read_batches(segments, first_zxid_of(segments[0]) - 1):
@@ -277,12 +279,30 @@ class Inspector:
                 segments = segments[index or 1 :]
 
 
-def _has_only_metadata(coord_dir: Path) -> bool:
-    """Whether the directory looks like that of a server with a separate dataLogDir and no snapshot yet."""
+def _segments_in(directory: Path) -> list[Path]:
+    """Return the log segments. If there are none, say why, so that nobody concludes that nothing has changed.
+    Raises `DataNotFound` and `StorageFailed`."""
+    if _has_log_elsewhere(coord_directory_in(directory)):
+        raise DataNotFound(
+            f"expected a log in {directory}, but there is none; inspect the server's dataLogDir"
+        )
+    segments = find_files(directory).segments
+    if not segments:
+        note = f"the log in {directory} is empty; if the server has a separate dataLogDir, inspect that"
+        print(f"coord inspect: {note}", file=sys.stderr)
+    return segments
+
+
+def _has_log_elsewhere(coord_dir: Path) -> bool:
+    """Whether the directory looks like that of a server with a separate dataLogDir."""
     with wrap_os_errors(coord_dir):
-        if not (coord_dir / "epochs").exists() or (coord_dir / LOG_DIR).exists():
-            return False
-    return not is_unfinished(coord_dir) and not snapshots.paths_after(coord_dir / SNAPSHOT_DIR, 0)
+        lacks_log = (coord_dir / "epochs").exists() and not (coord_dir / LOG_DIR).exists()
+    return lacks_log and not is_unfinished(coord_dir)
+
+
+def _has_only_metadata(coord_dir: Path) -> bool:
+    """Whether the log is elsewhere, and there is no snapshot yet."""
+    return _has_log_elsewhere(coord_dir) and not snapshots.paths_after(coord_dir / SNAPSHOT_DIR, 0)
 
 
 def _format_request(request: LoggedRequest) -> tuple[str, dict[str, Any]]:

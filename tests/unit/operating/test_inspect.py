@@ -11,8 +11,9 @@ import pytest
 import coord
 from coord.__main__ import main
 from coord.testing import embedded_server
-from tests.unit.operating.backups import a_backup
+from tests.unit.operating.backups import a_backup, zoo_cfg
 from tests.unit.operating.test_archive import Disk
+from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 
 def inspect(capsys: pytest.CaptureFixture[str], *arguments: object) -> tuple[int, list[dict[str, Any]]]:
@@ -107,3 +108,35 @@ async def test_a_data_directory_needs_no_snapshot_if_its_log_is_elsewhere(
         assert "dataLogDir" in text(capsys, tmp_path / "data")
         (tmp_path / "data/coord/log").mkdir()  # An empty log directory means that the log is lost.
         assert inspect(capsys, tmp_path / "data")[0] == 1
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+async def test_a_log_that_is_elsewhere_is_not_taken_for_an_empty_one(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], has_snapshot: bool
+) -> None:
+    data = tmp_path / "data"
+    logs = tmp_path / "logs"
+    if has_snapshot:
+        (tmp_path / "zoo.cfg").write_text(f"dataDir={data}\ndataLogDir={logs}\nclientPort=1\n")
+        unpacked(SAMPLE, tmp_path / "zookeeper")
+        assert main(["migrate", str(tmp_path / "zookeeper"), str(tmp_path / "zoo.cfg")]) == 0
+    async with (
+        embedded_server(data_dir=data, data_log_dir=logs) as server,
+        coord.connect(server.connect_string) as zk,
+    ):
+        await zk.create("/orders")
+    capsys.readouterr()
+    assert main(["inspect", str(data), "--log", "--path", "/orders"]) == 1
+    assert "inspect the server's dataLogDir" in capsys.readouterr().err
+    code, lines = inspect(capsys, logs, "--log", "--path", "/orders")
+    assert (code, [line["operation"] for line in lines]) == (0, ["create"])
+
+
+def test_an_empty_log_is_no_error(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    unpacked(SAMPLE, tmp_path / "zookeeper")
+    assert main(["migrate", str(tmp_path / "zookeeper"), zoo_cfg(tmp_path)]) == 0
+    capsys.readouterr()
+    assert main(["inspect", str(tmp_path / "0"), "--log"]) == 0
+    output = capsys.readouterr()
+    assert output.out == ""
+    assert "is empty" in output.err

@@ -137,10 +137,14 @@ def within_hard_limits(quotas: Quotas, path: str, znodes: int, size: int) -> boo
     )
 
 
+def is_usage_znode(path: str) -> bool:
+    return path.endswith(STATS) and path.startswith(QUOTA + "/")
+
+
 def usage_data(quotas: Mapping[str, Quota], path: str) -> bytes | None:
     """If `path` is a quota's ``zookeeper_stats`` znode, return the usage that clients read instead of its
     stored data, such as ``count=3,bytes=8``. Otherwise return None."""
-    if not (path.endswith(STATS) and path.startswith(QUOTA + "/")):
+    if not is_usage_znode(path):
         return None
     quota = quotas.get(path[len(QUOTA) : -len(STATS)])
     return None if quota is None else f"count={quota.znodes},bytes={quota.size}".encode()

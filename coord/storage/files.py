@@ -322,6 +322,25 @@ def lock_directory(directory: Path) -> Iterator[Path]:
         os.close(fd)
 
 
+@contextlib.contextmanager
+def lock_existing_directory(directory: Path, holder: str) -> Iterator[None]:
+    """Lock `directory` itself during the block, without creating a file in it. This lock is independent of
+    that of `lock_directory`. Raises `StorageFailed`, or `DirectoryInUse`, which names `holder`."""
+    with wrap_os_errors(directory):
+        fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        with wrap_os_errors(directory):
+            try:
+                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise DirectoryInUse(
+                    f"{directory} is in use by {holder}; let that process finish, or stop it first"
+                ) from None
+        yield
+    finally:
+        os.close(fd)
+
+
 def _acquire_lock(fd: int, directory: Path) -> None:
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

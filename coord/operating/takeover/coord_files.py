@@ -16,8 +16,10 @@ import logging
 import re
 import secrets
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
+from hashlib import blake2b
 from pathlib import Path
 from typing import Final
 
@@ -51,6 +53,7 @@ from coord.storage.files import (
     StorageDamaged,
     delete_directory,
     has_data,
+    lock_existing_directory,
     make_directory,
     rename_durably,
     replace_durably,
@@ -90,12 +93,14 @@ def check_token(token: str, machine: Machine, *, must_be_generated: bool = False
     if not token.endswith(_state_in_hex(machine)):
         raise TokenMismatch(
             f"these files end at zxid 0x{machine.zxid:x} with data that does not match the token; copy the "
-            "files from the machine that printed the token"
+            "files from the machine that printed the token (in a takeover, ZooKeeper's leader), and run "
+            "this command on the copy, with the same version of coord as on that machine"
         )
 
 
 def _state_in_hex(machine: Machine) -> str:
-    return f"{machine.fingerprint & 0xFFFF_FFFF:08x}"
+    """Return a checksum of everything in the state that the ensemble's id depends on."""
+    return blake2b(f"{machine.zxid:x} {machine.fingerprint:x}".encode(), digest_size=4).hexdigest()
 
 
 def require_seedable(config: Config) -> None:
@@ -166,6 +171,25 @@ CHANGES_MAX: Final = 5000
 
 class CannotTakeOver(CoordError):
     """The takeover is refused, because it would fail or lose data, sessions or security settings."""
+
+
+@contextmanager
+def exclude_other_takeovers(config: Config) -> Iterator[None]:
+    """Lock dataDir itself, because a takeover replaces the directories that contain the usual lock files.
+    Raises `DirectoryInUse` and `StorageFailed`."""
+    assert config.data_dir is not None
+    make_directory(config.data_dir)
+    with lock_existing_directory(config.data_dir, "another `coord serve --take-over`"):
+        yield
+
+
+@contextmanager
+def reserve_directories(config: Config) -> Iterator[None]:
+    """Keep servers and other commands from using the directories that the staged ones are going to replace.
+    Raises `DirectoryInUse`, `DirectoryNotEmpty` and `StorageFailed`."""
+    with lock_directories(*coord_directories_of(config)):
+        require_empty(config)
+        yield
 
 
 def is_already_taken_over(config: Config, *, is_remote: bool = False) -> bool:

@@ -13,7 +13,7 @@ import os
 import select
 import socket
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
@@ -22,8 +22,14 @@ from coord.config import Config
 from coord.config.java_options import advice_for_missing_option
 from coord.internal.listening import is_wildcard
 from coord.internal.logs import fields
-from coord.operating.takeover.coord_files import CannotTakeOver, StagedDirectories, is_already_taken_over
-from coord.operating.takeover.zookeeper_files import open_history
+from coord.operating.takeover.coord_files import (
+    CannotTakeOver,
+    StagedDirectories,
+    exclude_other_takeovers,
+    is_already_taken_over,
+    reserve_directories,
+)
+from coord.operating.takeover.zookeeper_files import FileHistory, open_history
 from coord.server.garbage_collector import tuned_collector
 from coord.state.machine import Machine
 from coord.storage.files import StorageDamaged
@@ -40,39 +46,55 @@ def take_over(config: Config) -> Machine | None:
     Raises `CannotTakeOver`, and the errors of `read_state` and `write_directories`.
     """
     assert config.data_dir is not None
-    if is_already_taken_over(config):
-        return None
-    with tuned_collector():  # This pauses the garbage collector.
-        history = open_history(config.data_dir, config.log_dir)
-        processes = processes_with(history.logs)
-        if not processes and is_port_in_use(config.client_port_address, config.client_port):
+    with exclude_other_takeovers(config):
+        if is_already_taken_over(config):
+            return None
+        with tuned_collector():  # This pauses the garbage collector.
+            history = open_history(config.data_dir, config.log_dir)
+            processes = _find_zookeeper(config, history)
+            with reserve_directories(config):
+                return _follow(config, history, processes)
+
+
+def _find_zookeeper(config: Config, history: FileHistory) -> Collection[int]:
+    """Return the ids of ZooKeeper's processes, or none if it has stopped. Raises `CannotTakeOver`."""
+    processes = processes_with(history.logs)
+    for host, port in client_addresses(config):
+        if not processes and is_port_in_use(host, port):
             raise CannotTakeOver(
-                f"port {config.client_port} is in use: if ZooKeeper runs as another user, start coord as "
-                "root or as that user, or stop ZooKeeper first"
+                f"port {port} is in use, but coord sees no process that has ZooKeeper's log open. If "
+                "ZooKeeper has not written since its start, write to it once, for example by opening a "
+                "session with zkCli.sh. If it runs as another user, start coord as root or as that user. "
+                "You can also stop ZooKeeper first"
             )
-        for process in processes:
-            if advice := advice_for_missing_option(config, command_line_of(process)):
-                raise CannotTakeOver(
-                    f"ZooKeeper (process {process}) has a security option that zoo.cfg lacks, so coord "
-                    f"would accept clients that ZooKeeper rejects; {advice}"
-                )
-        staged = StagedDirectories(config, history, resume=config.is_ensemble)
-        if config.is_ensemble:
-            print(
-                "To prepare the other members, run this on each of them while ZooKeeper is still "
-                f"serving:\n  coord migrate {config.data_dir} zoo.cfg --until 0x{staged.zxid:x} --token "
-                f"{staged.token}",
-                flush=True,
+    for process in processes:
+        if advice := advice_for_missing_option(config, command_line_of(process)):
+            raise CannotTakeOver(
+                f"ZooKeeper (process {process}) has a security option that zoo.cfg lacks, so coord "
+                f"would accept clients that ZooKeeper rejects; {advice}"
             )
-        if processes:
-            log.info("following ZooKeeper until it stops", extra=fields(process=min(processes)))
-        for _ in until_exited(processes, TAIL_INTERVAL_MS):
-            with suppress(StorageDamaged):  # The last entry may be incomplete. The final read decides.
-                history.catch_up()
-            if staged.is_stale:  # Many znodes have changed since the staged snapshot.
-                staged.write()
-        history.catch_up()
-        return staged.finish()
+    return processes
+
+
+def _follow(config: Config, history: FileHistory, processes: Collection[int]) -> Machine:
+    """Stage the directories, follow ZooKeeper's log until its processes have exited, and take over."""
+    staged = StagedDirectories(config, history, resume=config.is_ensemble)
+    if config.is_ensemble:
+        print(
+            "To prepare the other members, run this on each of them while ZooKeeper is still "
+            f"serving:\n  coord migrate {config.data_dir} zoo.cfg --until 0x{staged.zxid:x} --token "
+            f"{staged.token}",
+            flush=True,
+        )
+    if processes:
+        log.info("following ZooKeeper until it stops", extra=fields(process=min(processes)))
+    for _ in until_exited(processes, TAIL_INTERVAL_MS):
+        with suppress(StorageDamaged):  # The last entry may be incomplete. The final read decides.
+            history.catch_up()
+        if staged.is_stale:  # Many znodes have changed since the staged snapshot.
+            staged.write()
+    history.catch_up()
+    return staged.finish()
 
 
 # -- ZooKeeper's process -------------------------------------------------------------------------------
@@ -97,6 +119,13 @@ def command_line_of(process: int) -> str:
     with suppress(OSError):
         return Path(f"/proc/{process}/cmdline").read_text(errors="replace").replace("\0", " ")
     return ""
+
+
+def client_addresses(config: Config) -> list[tuple[str, int]]:
+    return [
+        (config.client_port_address, config.client_port),
+        (config.secure_client_port_address, config.secure_client_port),
+    ]
 
 
 def is_port_in_use(host: str, port: int) -> bool:

@@ -30,9 +30,15 @@ from coord.errors import ProtocolError
 from coord.internal.logs import fields
 from coord.internal.tasks import leaf_exceptions
 from coord.limits import PEER_HANDSHAKE_SECONDS
-from coord.operating.takeover.coord_files import CannotTakeOver, StagedDirectories, is_already_taken_over
+from coord.operating.takeover.coord_files import (
+    CannotTakeOver,
+    StagedDirectories,
+    exclude_other_takeovers,
+    is_already_taken_over,
+    reserve_directories,
+)
 from coord.operating.takeover.learner import Learner, StaleLeader
-from coord.operating.takeover.local_standby import is_port_in_use
+from coord.operating.takeover.local_standby import client_addresses, is_port_in_use
 from coord.operating.takeover.replay import ZooKeeperHistory
 from coord.operating.takeover.zookeeper_connections import (
     RETRY_SECONDS,
@@ -145,22 +151,20 @@ def take_over_from(config: Config, addresses: Sequence[HostPort]) -> Machine | N
     Return the state of the new snapshot, or None if coord already had data. Raises `CannotTakeOver`,
     `ProtocolError`, and the errors of `write_directories`.
     """
-    if is_already_taken_over(config, is_remote=True):
-        return None
-    require_free_ports(config)
-    with tuned_collector() as loaded:
-        try:
-            staged = trio.run(RemoteStandby(config, addresses, loaded).run)
-        except BaseExceptionGroup as group:
-            raise leaf_exceptions(group)[0] from None
-        return staged.finish()
+    with exclude_other_takeovers(config):
+        if is_already_taken_over(config, is_remote=True):
+            return None
+        require_free_ports(config)
+        with reserve_directories(config), tuned_collector() as loaded:
+            try:
+                staged = trio.run(RemoteStandby(config, addresses, loaded).run)
+            except BaseExceptionGroup as group:
+                raise leaf_exceptions(group)[0] from None
+            return staged.finish()
 
 
 def require_free_ports(config: Config) -> None:
-    addresses = [
-        (config.client_port_address, config.client_port),
-        (config.secure_client_port_address, config.secure_client_port),
-    ]
+    addresses = client_addresses(config)
     if own := config.members.get(config.my_id):
         addresses += [(own.host, own.peer_port), (own.host, own.election_port)]
     for host, port in addresses:

@@ -24,6 +24,7 @@ from coord.limits import TTL_MS_MAX
 from coord.state import snapshot_codec
 from coord.state.acl import OPEN_UNSAFE
 from coord.state.machine import Machine
+from coord.state.quotas import is_usage_znode
 from coord.state.snapshot_codec import TreeLoader
 from coord.state.tree import BUILT_IN, CONFIG, Tree
 from coord.storage.zookeeper.snapshot import OPEN_ACL_ID, Snapshot
@@ -56,6 +57,9 @@ _PZXID = 11
 
 CHANGES_BYTES: Final = 8 * 1024 * 1024
 """The approximate size of an `Op.LAST_CHANGES` entry, which holds the changes since the migrated snapshot."""
+
+_NO_USAGE: Final = b"count=0,bytes=0"
+"""The stored data of a quota's ``zookeeper_stats``. ZooKeeper must be able to parse it after a rollback."""
 
 _LIFETIME_KINDS: Final = (0xFF0000, 0x800000)
 """The upper 24 bits of an ephemeralOwner that encodes a TTL. The first value is for TTL znodes, the second
@@ -209,8 +213,7 @@ class Replay:
         lacks its parent or its ACL."""
         self.changed.clear()
         self._new.clear()
-        # ZooKeeper's configuration does not apply to coord, and its mtime differs between members.
-        self._rows[CONFIG][_DATA], self._rows[CONFIG][_MTIME] = b"", 0
+        self._reset_unreplicated_fields()
         machine = Machine()
         machine.zxid, machine.tree = zxid, Tree()
         acls = [machine.tree.acls.intern(entries) for entries in self._acls]
@@ -226,6 +229,20 @@ class Replay:
         for session_id, timeout_ms in self.sessions.items():
             machine.sessions.add(session_id, timeout_ms)
         return machine
+
+    def _reset_unreplicated_fields(self) -> None:
+        """Reset what ZooKeeper changes without a transaction, because it differs between the members' files.
+
+        `ZKDatabase.initConfigInZKDatabase` sets the configuration, which does not apply to coord.
+        `DataTree.updateQuotaStat` sets the usage of a quota, which both coord and ZooKeeper measure when they
+        load a tree.
+        """
+        config = self._rows[CONFIG]
+        config[_DATA] = b""
+        config[_MZXID] = config[_MTIME] = config[_VERSION] = 0
+        for path, row in self._rows.items():
+            if is_usage_znode(path):
+                row[_DATA] = _NO_USAGE
 
     def last_changes(self) -> Iterator[bytes]:
         """Yield the changes since the last call of `machine`, as the bodies of `Op.LAST_CHANGES` entries."""

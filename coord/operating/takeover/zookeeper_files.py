@@ -21,6 +21,7 @@ from coord.state.tree import CONTAINER
 from coord.storage.files import (
     TEMPORARY_SUFFIX,
     StorageDamaged,
+    lock_existing_directory,
     make_directory,
     remove_temporary_files,
     replace_durably,
@@ -220,12 +221,18 @@ def require_empty_export_target(directory: Path) -> None:
 
 def export_state(machine: Machine, directory: Path) -> Path:
     """Write a snapshot and the epoch files from which ZooKeeper can start, and return the snapshot's path.
-    The zxid jumps past any that clients have seen. Raises `ExportTargetNotEmpty` and `StorageFailed`."""
-    require_empty_export_target(directory)
-    skip_epochs(machine)
+    The zxid jumps past any that clients have seen. Raises `ExportTargetNotEmpty`, `DirectoryInUse` and
+    `StorageFailed`."""
     version_dir = directory / DIRECTORY
     make_directory(version_dir)
-    remove_temporary_files(version_dir)
+    with lock_existing_directory(version_dir, "another `coord migrate`"):
+        require_empty_export_target(directory)
+        remove_temporary_files(version_dir)
+        skip_epochs(machine)
+        return _write_files(machine, version_dir)
+
+
+def _write_files(machine: Machine, version_dir: Path) -> Path:
     numbers: dict[tuple[ACL, ...], int] = {}
     znodes = list(_znodes(machine, numbers))
     acls = {number: entries for entries, number in numbers.items()}

@@ -8,11 +8,13 @@ import pytest
 
 import coord
 from coord.__main__ import main
+from coord.operating.takeover.zookeeper_files import export_state
 from coord.replica.clients.passwords import zookeeper_password
 from tests.interop.takeover.zookeeper_process import ZooKeeperProcess
 from tests.support.servers import Flavour
 from tests.unit.operating.backups import zoo_cfg
 from tests.unit.takeover.sample_archives import SAMPLE, unpacked
+from tests.unit.takeover.test_tokens import STATS, member
 
 
 @pytest.mark.java
@@ -32,3 +34,16 @@ async def test_zookeeper_starts_from_what_coord_has_written(tmp_path: Path) -> N
                     stat = await zk.exists(path)
                     assert stat is not None
                     assert list(stat) == znode["stat"], path
+
+
+@pytest.mark.java
+async def test_zookeeper_enforces_a_quota_with_the_real_usage_after_a_rollback(tmp_path: Path) -> None:
+    """coord exports the data that it has stored for `zookeeper_stats`, and ZooKeeper measures the subtree."""
+    export_state(member(tmp_path), tmp_path / "back" / "data")
+    enforced = {"enforceQuota": "true"}
+    with ZooKeeperProcess(tmp_path / "back", flavour=Flavour.ZOOKEEPER, properties=enforced) as server:
+        async with coord.connect(server.hosts) as zk:
+            assert (await zk.get(STATS))[0].startswith(b"count=2,bytes=4")
+            await zk.create("/jobs/third")
+            with pytest.raises(coord.QuotaExceeded):
+                await zk.create("/jobs/fourth")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import socket
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ from coord.storage import metadata_files
 from coord.storage.metadata_files import TakeoverPoint
 from coord.storage.zookeeper.data_directories import last_zxid
 from coord.wire.records import Op
+from tests.support.certificates import Authority
 from tests.support.servers import free_ports
 from tests.unit.operating.backups import zoo_cfg
 from tests.unit.storage.test_formats import state_of
@@ -46,6 +48,18 @@ def test_a_server_that_cannot_be_seen_is_noticed_by_its_port(tmp_path: Path, con
         with pytest.raises(CannotTakeOver, match="is in use"):
             take_over(in_use)
     assert not (tmp_path / "coord").exists()
+
+
+@pytest.mark.parametrize("key", ["client_port", "secure_client_port"])
+def test_the_refusal_names_a_zookeeper_that_has_not_written_yet(config: Config, key: str) -> None:
+    config = replace(config, tls=Authority(config.data_dir).server_settings())
+    with socket.create_server(("127.0.0.1", 0)) as idle:
+        port = idle.getsockname()[1]
+        addresses = {"client_port_address": "127.0.0.1", "secure_client_port_address": "127.0.0.1"}
+        with pytest.raises(
+            CannotTakeOver, match=f"port {port} is in use.*not written since.*write to it once"
+        ):
+            take_over(replace(config, **addresses, **{key: port}))
 
 
 @pytest.mark.slow

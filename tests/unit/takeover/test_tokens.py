@@ -1,0 +1,106 @@
+"""A generated token fits exactly the members that would form one ensemble."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from coord.config import Config
+from coord.operating.backups.new_ensemble import convert_migrated_state
+from coord.operating.takeover.coord_files import TokenMismatch, check_token, new_token
+from coord.operating.takeover.replay import Replay, ZooKeeperHistory
+from coord.state.machine import Machine
+from coord.state.quotas import usage_data, within_hard_limits
+from coord.storage.zookeeper.snapshot import open_snapshot, write
+
+STATS = "/zookeeper/quota/jobs/zookeeper_stats"
+FIELDS = {
+    "data": b"",
+    "acl": -1,
+    "czxid": 1,
+    "mzxid": 1,
+    "ctime": 1000,
+    "mtime": 1000,
+    "version": 0,
+    "cversion": 5,
+    "aversion": 0,
+    "owner": 0,
+    "pzxid": 1,
+}
+ZNODES = {
+    "": {},
+    "/jobs": {},
+    "/jobs/zookeeper_stats": {"data": b"mine"},
+    "/zookeeper": {},
+    "/zookeeper/config": {},
+    "/zookeeper/quota": {},
+    "/zookeeper/quota/jobs": {},
+    "/zookeeper/quota/jobs/zookeeper_limits": {"data": b"count=-1,bytes=-1=;countHardLimit=3"},
+    STATS: {"data": b"count=1,bytes=0"},
+}
+
+
+def member(directory: Path, changed: str = "", zxid: int = 9, **fields: object) -> Machine:
+    """Return the state of a member whose snapshot has other `fields` in the znode `changed`."""
+    znodes = [
+        (path, *(FIELDS | own | (fields if path == changed else {})).values()) for path, own in ZNODES.items()
+    ]
+    write(directory / "snapshot.9", zxid, {}, {}, znodes)
+    with open_snapshot(directory / "snapshot.9") as snapshot:
+        return ZooKeeperHistory(Replay(snapshot), zxid).state().machine
+
+
+def ensemble_id(machine: Machine, token: str) -> str:
+    convert_migrated_state(machine, token, Config())
+    return machine.ensemble
+
+
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [
+        (STATS, {"data": b"count=2,bytes=4"}),
+        ("/zookeeper/config", {"data": b"server.1=zk1:2888:3888:participant\nversion=0", "mtime": 7}),
+        ("/zookeeper/config", {"mzxid": 1 << 32}),
+        ("/zookeeper/config", {"version": -1}),
+    ],
+)
+def test_what_zookeeper_changes_without_a_transaction_does_not_count(
+    tmp_path: Path, path: str, fields: dict[str, object]
+) -> None:
+    leader = member(tmp_path)
+    follower = member(tmp_path, path, **fields)
+    token = new_token(leader)
+    check_token(token, follower)
+    assert ensemble_id(follower, token) == ensemble_id(leader, token)
+
+
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [
+        *(("/jobs", {name: 2}) for name in ("mzxid", "ctime", "mtime", "cversion", "pzxid")),
+        ("/jobs/zookeeper_stats", {"data": b"yours"}),
+        (STATS, {"version": 1}),
+        ("", {"zxid": 10}),
+    ],
+)
+def test_a_member_that_would_form_another_ensemble_is_refused(
+    tmp_path: Path, path: str, fields: dict[str, object]
+) -> None:
+    leader = member(tmp_path)
+    follower = member(tmp_path, path, **fields)
+    token = new_token(leader)
+    assert re.fullmatch("[0-9a-f]{32}-[0-9a-f]{8}", token)
+    with pytest.raises(TokenMismatch, match="copy the files from the machine that printed the token"):
+        check_token(token, follower)
+    check_token("a token that the operator has chosen", follower)
+    assert ensemble_id(follower, token) != ensemble_id(leader, token)
+
+
+def test_a_quota_has_its_real_usage(tmp_path: Path) -> None:
+    tree = member(tmp_path).tree
+    assert usage_data(tree.quotas, STATS) == b"count=2,bytes=4"
+    assert within_hard_limits(tree.quotas, "/jobs/a", 1, 0)
+    assert not within_hard_limits(tree.quotas, "/jobs/a", 2, 0)
+    assert tree.nodes["/jobs/zookeeper_stats"].data == b"mine"

@@ -144,8 +144,13 @@ def _add_dynamic(settings: dict[str, Any], dynamic: str, file: Path, notes: Note
 def _has_only_zookeeper_data(config: Config) -> bool:
     directories = [directory for directory in (config.data_dir, config.log_dir) if directory]
     return any(any(directory.glob("version-2/*")) for directory in directories) and not any(
-        os.path.exists(directory / "coord") for directory in directories
+        _has_been_used(directory / "coord") for directory in directories
     )
+
+
+def _has_been_used(coord_dir: Path) -> bool:
+    """A takeover that has not finished leaves only its lock file in this directory."""
+    return os.path.exists(coord_dir) and list(coord_dir.glob("*")) != [coord_dir / "lock"]
 
 
 def read_secret(path: Path) -> bytes:

@@ -111,7 +111,7 @@ For a data directory, the first line has the highest fencing token that its hist
 
 --log prints the clients' write requests in order: time, zxid, session, identity, operation, path and data
 size. Rejected requests (with a wrong version, for example) are included. If the server has a separate
-dataLogDir, pass that as PATH.
+dataLogDir, pass that directory as PATH.
 
 Exit status: 0 if everything is intact, 1 if a file is damaged or unreadable, 2 for invalid arguments.
 """
@@ -288,7 +288,7 @@ def _segments_in(directory: Path) -> list[Path]:
         )
     segments = find_files(directory).segments
     if not segments:
-        note = f"the log in {directory} is empty; if the server has a separate dataLogDir, inspect that"
+        note = f"the log in {directory} is empty; if the server has a dataLogDir, inspect that directory"
         print(f"coord inspect: {note}", file=sys.stderr)
     return segments
 

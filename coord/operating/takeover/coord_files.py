@@ -17,7 +17,7 @@ import re
 import secrets
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from hashlib import blake2b
 from pathlib import Path
@@ -93,8 +93,8 @@ def check_token(token: str, machine: Machine, *, must_be_generated: bool = False
     if not token.endswith(_state_in_hex(machine)):
         raise TokenMismatch(
             f"these files end at zxid 0x{machine.zxid:x} with data that does not match the token; copy the "
-            "files from the machine that printed the token (in a takeover, ZooKeeper's leader), and run "
-            "this command on the copy, with the same version of coord as on that machine"
+            "files from the machine that printed the token, and run this command on the copy. In a takeover, "
+            "that machine is ZooKeeper's leader. Both machines need the same version of coord"
         )
 
 
@@ -174,22 +174,19 @@ class CannotTakeOver(CoordError):
 
 
 @contextmanager
-def exclude_other_takeovers(config: Config) -> Iterator[None]:
-    """Lock dataDir itself, because a takeover replaces the directories that contain the usual lock files.
-    Raises `DirectoryInUse` and `StorageFailed`."""
-    assert config.data_dir is not None
-    make_directory(config.data_dir)
-    with lock_existing_directory(config.data_dir, "another `coord serve --take-over`"):
-        yield
-
-
-@contextmanager
 def reserve_directories(config: Config) -> Iterator[None]:
     """Keep servers and other commands from using the directories that the staged ones are going to replace.
     Raises `DirectoryInUse`, `DirectoryNotEmpty` and `StorageFailed`."""
-    with lock_directories(*coord_directories_of(config)):
+    assert config.data_dir is not None
+    make_directory(config.data_dir)
+    with _exclude_other_takeovers(config.data_dir), lock_directories(*coord_directories_of(config)):
         require_empty(config)
         yield
+
+
+def _exclude_other_takeovers(data_dir: Path) -> AbstractContextManager[None]:
+    """Lock dataDir itself, because a takeover replaces the directories that contain the usual lock files."""
+    return lock_existing_directory(data_dir, "another process, probably `coord serve --take-over`")
 
 
 def is_already_taken_over(config: Config, *, is_remote: bool = False) -> bool:
@@ -225,14 +222,16 @@ def is_already_taken_over(config: Config, *, is_remote: bool = False) -> bool:
 
 
 def _repair_interrupted_renames(config: Config) -> None:
-    """Clean up after a `StagedDirectories.finish` that has not returned. Raises `StorageFailed`."""
+    """Clean up after a `StagedDirectories.finish` that has not returned. Raises `StorageFailed`, or
+    `DirectoryInUse` if it is still running."""
     coord_dir, coord_log_dir = coord_directories_of(config)
     staged_dir, staged_log_dir = coord_directories_of(_staging_config_of(config))
     if staged_dir.exists() and not staged_log_dir.exists():
-        staged, renamed = metadata_files.load_owner(staged_dir), metadata_files.load_owner(coord_log_dir)
-        if staged is not None and staged == renamed:
-            make_directory(staged_log_dir.parent)
-            rename_durably(coord_log_dir, staged_log_dir)
+        with _exclude_other_takeovers(coord_dir.parent):
+            staged, renamed = metadata_files.load_owner(staged_dir), metadata_files.load_owner(coord_log_dir)
+            if staged is not None and staged == renamed:
+                make_directory(staged_log_dir.parent)
+                rename_durably(coord_log_dir, staged_log_dir)
     if not staged_dir.exists() and has_data(coord_dir):
         _remove_staging_leftovers(config)
 

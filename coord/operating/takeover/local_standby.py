@@ -25,11 +25,10 @@ from coord.internal.logs import fields
 from coord.operating.takeover.coord_files import (
     CannotTakeOver,
     StagedDirectories,
-    exclude_other_takeovers,
     is_already_taken_over,
     reserve_directories,
 )
-from coord.operating.takeover.zookeeper_files import FileHistory, open_history
+from coord.operating.takeover.zookeeper_files import FileHistory, IncompleteFiles, find_files, open_history
 from coord.server.garbage_collector import tuned_collector
 from coord.state.machine import Machine
 from coord.storage.files import StorageDamaged
@@ -38,6 +37,8 @@ log = logging.getLogger("coord.server")
 
 TAIL_INTERVAL_MS: Final = 200
 
+_WRITE_ONCE: Final = "write to it once, for example by creating and deleting a znode"
+
 
 def take_over(config: Config) -> Machine | None:
     """Block until ZooKeeper has exited, and write coord's data directories from ZooKeeper's files in the same
@@ -45,15 +46,25 @@ def take_over(config: Config) -> Machine | None:
 
     Raises `CannotTakeOver`, and the errors of `read_state` and `write_directories`.
     """
+    if is_already_taken_over(config):
+        return None
+    with tuned_collector():  # This pauses the garbage collector.
+        history = _open_history(config)
+        processes = _find_zookeeper(config, history)
+        with reserve_directories(config):
+            return _follow(config, history, processes)
+
+
+def _open_history(config: Config) -> FileHistory:
     assert config.data_dir is not None
-    with exclude_other_takeovers(config):
-        if is_already_taken_over(config):
-            return None
-        with tuned_collector():  # This pauses the garbage collector.
-            history = open_history(config.data_dir, config.log_dir)
-            processes = _find_zookeeper(config, history)
-            with reserve_directories(config):
-                return _follow(config, history, processes)
+    try:
+        find_files(config.data_dir, config.log_dir)
+    except IncompleteFiles:  # Its advice is for `coord migrate`.
+        raise CannotTakeOver(
+            f"expected ZooKeeper's log in {config.log_dir}, but there is none; check dataDir and dataLogDir. "
+            f"If ZooKeeper has not written yet, {_WRITE_ONCE}"
+        ) from None
+    return open_history(config.data_dir, config.log_dir)
 
 
 def _find_zookeeper(config: Config, history: FileHistory) -> Collection[int]:
@@ -63,9 +74,8 @@ def _find_zookeeper(config: Config, history: FileHistory) -> Collection[int]:
         if not processes and is_port_in_use(host, port):
             raise CannotTakeOver(
                 f"port {port} is in use, but coord sees no process that has ZooKeeper's log open. If "
-                "ZooKeeper has not written since its start, write to it once, for example by opening a "
-                "session with zkCli.sh. If it runs as another user, start coord as root or as that user. "
-                "You can also stop ZooKeeper first"
+                f"ZooKeeper has not written since its start, {_WRITE_ONCE}. If it runs as another user, "
+                "start coord as root or as that user. You can also stop ZooKeeper first"
             )
     for process in processes:
         if advice := advice_for_missing_option(config, command_line_of(process)):

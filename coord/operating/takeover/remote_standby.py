@@ -33,7 +33,6 @@ from coord.limits import PEER_HANDSHAKE_SECONDS
 from coord.operating.takeover.coord_files import (
     CannotTakeOver,
     StagedDirectories,
-    exclude_other_takeovers,
     is_already_taken_over,
     reserve_directories,
 )
@@ -151,16 +150,15 @@ def take_over_from(config: Config, addresses: Sequence[HostPort]) -> Machine | N
     Return the state of the new snapshot, or None if coord already had data. Raises `CannotTakeOver`,
     `ProtocolError`, and the errors of `write_directories`.
     """
-    with exclude_other_takeovers(config):
-        if is_already_taken_over(config, is_remote=True):
-            return None
-        require_free_ports(config)
-        with reserve_directories(config), tuned_collector() as loaded:
-            try:
-                staged = trio.run(RemoteStandby(config, addresses, loaded).run)
-            except BaseExceptionGroup as group:
-                raise leaf_exceptions(group)[0] from None
-            return staged.finish()
+    if is_already_taken_over(config, is_remote=True):
+        return None
+    require_free_ports(config)
+    with reserve_directories(config), tuned_collector() as loaded:
+        try:
+            staged = trio.run(RemoteStandby(config, addresses, loaded).run)
+        except BaseExceptionGroup as group:
+            raise leaf_exceptions(group)[0] from None
+        return staged.finish()
 
 
 def require_free_ports(config: Config) -> None:

@@ -12,14 +12,16 @@ import pytest
 
 from coord.__main__ import main
 from coord.config import Config, Member
+from coord.config.loading import load_config
 from coord.errors import ErrorCode
 from coord.operating.takeover import replay
-from coord.operating.takeover.coord_files import CannotTakeOver, StagedDirectories
+from coord.operating.takeover.coord_files import CannotTakeOver, StagedDirectories, reserve_directories
 from coord.operating.takeover.local_standby import is_port_in_use, take_over
 from coord.operating.takeover.zookeeper_files import open_history, read_state
 from coord.server.disk.recovery import recover
 from coord.state.machine import Machine
 from coord.storage import metadata_files
+from coord.storage.files import DirectoryInUse, StorageFailed, delete_directory, lock_existing_directory
 from coord.storage.metadata_files import TakeoverPoint
 from coord.storage.zookeeper.data_directories import last_zxid
 from coord.wire.records import Op
@@ -60,6 +62,50 @@ def test_the_refusal_names_a_zookeeper_that_has_not_written_yet(config: Config, 
             CannotTakeOver, match=f"port {port} is in use.*not written since.*write to it once"
         ):
             take_over(replace(config, **addresses, **{key: port}))
+
+
+def test_the_refusal_names_a_zookeeper_that_has_never_written(tmp_path: Path) -> None:
+    (tmp_path / "version-2").mkdir()
+    (tmp_path / "version-2" / "snapshot.0").touch()
+    with pytest.raises(CannotTakeOver, match=r"check dataDir and dataLogDir.*write to it once"):
+        take_over(Config(data_dir=tmp_path, client_port=0))
+
+
+def test_a_missing_data_directory_is_not_created(tmp_path: Path) -> None:
+    with pytest.raises(StorageFailed, match="No such file or directory"):
+        take_over(Config(data_dir=tmp_path / "missing", client_port=0))
+    assert not (tmp_path / "missing").exists()
+
+
+def test_a_later_start_needs_no_lock_on_the_data_directory(config: Config) -> None:
+    take_over(config)
+    with lock_existing_directory(config.data_dir, "a backup script"):
+        assert take_over(config) is None
+
+
+def test_the_renames_of_a_running_takeover_are_not_undone(tmp_path: Path, config: Config) -> None:
+    config = replace(config, data_log_dir=tmp_path / "logs")
+    StagedDirectories(config, open_history(tmp_path))
+    with reserve_directories(config):  # the first process is between its two renames
+        delete_directory(tmp_path / "logs/coord")
+        (tmp_path / "logs/coord-prepared/coord").rename(tmp_path / "logs/coord")
+        with pytest.raises(DirectoryInUse):
+            take_over(config)
+    assert (tmp_path / "logs/coord/owner").exists()
+
+
+def test_the_lock_file_of_a_standby_is_not_taken_for_data(tmp_path: Path, config: Config) -> None:
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=1\n")
+
+    def warns_of_zookeepers_data() -> bool:
+        warnings: list[str] = []
+        load_config(tmp_path / "zoo.cfg", warnings.append)
+        return any("contains Apache ZooKeeper data" in warning for warning in warnings)
+
+    with reserve_directories(config):
+        assert warns_of_zookeepers_data()
+    take_over(config)
+    assert not warns_of_zookeepers_data()
 
 
 @pytest.mark.slow

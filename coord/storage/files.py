@@ -348,8 +348,8 @@ def _acquire_lock(fd: int, directory: Path) -> None:
         holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
         process = f"process {holder}" if holder else "another process"
         raise DirectoryInUse(
-            f"{directory} is in use by {process}; each server needs its own data directory, and a command "
-            "can use it only after that process has ended"
+            f"{directory} is in use by {process}; each server needs its own data directory. Wait for that "
+            "process to end, stop it, or use another directory"
         ) from None
     os.ftruncate(fd, 0)
     write_all(fd, f"{os.getpid()}\n".encode(), 0)

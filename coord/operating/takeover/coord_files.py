@@ -241,8 +241,8 @@ def _remove_staging_leftovers(config: Config) -> None:
     with wrap_os_errors(token_file):
         token_file.unlink(missing_ok=True)
     for directory in configured_directories(_staging_config_of(config)):
-        with wrap_os_errors(directory):
-            if directory.exists() and not any(directory.iterdir()):
+        with wrap_os_errors(directory), suppress(FileNotFoundError):
+            if not any(directory.iterdir()):
                 directory.rmdir()
 
 

@@ -94,6 +94,18 @@ def test_the_renames_of_a_running_takeover_are_not_undone(tmp_path: Path, config
     assert (tmp_path / "logs/coord/owner").exists()
 
 
+def test_a_second_process_may_remove_the_empty_staging_directory_first(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def remove_after_another_process(directory: Path) -> None:
+        os.rmdir(directory)
+        os.rmdir(directory)
+
+    monkeypatch.setattr(Path, "rmdir", remove_after_another_process)
+    assert take_over(config) is not None
+    assert not (config.data_dir / "coord-prepared").exists()
+
+
 def test_the_lock_file_of_a_standby_is_not_taken_for_data(tmp_path: Path, config: Config) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=1\n")
 

@@ -504,13 +504,14 @@ class StoppableGrant(Proxy):
     def lost(self) -> bool:
         """Whether the guarantee lapsed before the block ended. In a function that coord calls, as in
         `Election.run`, this is also true if the function has to stop for another reason."""
-        return self._record_notification(self._is_stopping(), Seen.LOST)
+        return self._record_notification(self._is_lost_or_asked_to_stop(), Seen.LOST)
 
     @property
     def stopping(self) -> bool:
-        """Whether the function that received this grant should return, because it was asked to stop or the
-        grant is lost. Test this between pieces of work."""
-        return self._record_notification(self._is_stopping(), Seen.STOPPING)
+        """Whether the work for this grant should end: the function that received it was asked to stop, the
+        grant is lost, or an exception has ended its block or function. Test this between pieces of work."""
+        is_stopping = self._record_notification(self._is_lost_or_asked_to_stop(), Seen.STOPPING)
+        return is_stopping or self._real._has_failed
 
     def ensure(self, *, even_if_ending: bool = False) -> None:
         """Raise the grant's error if it is `lost` or its block has ended. Call this before a side effect.
@@ -564,7 +565,8 @@ class StoppableGrant(Proxy):
     def wait_stopping(self, timeout: Duration | None = None) -> bool:
         """Wait until `stopping` is true (returns True), or until the block has ended normally or `timeout`
         seconds have passed (returns False)."""
-        return self._record_notification(self._wait_until_stopping(timeout, "wait_stopping"), Seen.STOPPING)
+        is_stopping = self._wait_until_stopping(timeout, "wait_stopping")
+        return self._record_notification(is_stopping, Seen.STOPPING) or self._real._has_failed
 
     def _wait_until_stopping(self, timeout: Duration | None, call_name: str) -> bool:
         async def wait() -> bool:
@@ -580,12 +582,12 @@ class StoppableGrant(Proxy):
         try:
             return call(self._portal, wait, call_name, timeout_seconds(timeout), result_notifies=True)
         except TooSlowError:
-            return self._is_stopping()
+            return self._is_lost_or_asked_to_stop()
 
-    def _is_stopping(self) -> bool:
+    def _is_lost_or_asked_to_stop(self) -> bool:
         if self._stop_requested:
             return True
-        return bool(self._factory.call_in_trio(self._portal, lambda: self._real.stopping))
+        return bool(self._factory.call_in_trio(self._portal, lambda: self._real._is_lost_or_asked_to_stop))
 
     @property
     def _stop_requested(self) -> bool:

@@ -85,6 +85,10 @@ class Grants(tuple):
     def lost(self):
         return any(grant.lost for grant in self)
 
+    @property
+    def stopping(self):
+        return any(grant.stopping for grant in self)
+
 
 class MultiLock(Holder):
     recipe = "MultiLock"
@@ -607,6 +611,8 @@ class Controller(Holder):
         await registry.run_controller(self.options.get("id", 1), self.function)
 
     async def body(self, term):
+        if "error" in self.options:
+            await super().body(term)
         entry = self.record(term)
         try:
             await self.make().run(term)

@@ -115,6 +115,8 @@ class Adapter:
             await entry.release.wait()
         finally:
             entry.running = False
+        if "error" in self.options:
+            raise self.options["error"]
 
     @property
     def function(self):

@@ -124,6 +124,37 @@ def lost_at_once_when_the_znode_is_deleted(scene):
     scene.wait(lambda: grant.lost, "`lost`, without any time passing")
 
 
+def _has_stopping(adapter):
+    """An `Item` and a `Run` are not grants, and have only `lost`."""
+    return adapter.grants and adapter.recipe not in ("Queue", "Timetable")
+
+
+def _assert_stopping_at_the_release(scene, actor, end):
+    grant = actor.entries[0].handle
+    assert not grant.stopping
+    scene.settle()
+    request = scene.hold_request()
+    end()
+    scene.wait(request.is_set, "the first request after the end of the body")
+    scene.wait(lambda: grant.stopping, "`stopping`, while that request and all later ones are held back")
+    scene.release_request()
+    scene.run_until(lambda: actor.done, "the end of the actor")
+    assert grant.stopping
+    return grant
+
+
+@check(Rule.GRANTS, _has_stopping)
+def stopping_but_not_lost_after_an_error(scene):
+    actor = scene.enter(error=ValueError("the work has failed"))
+    assert not _assert_stopping_at_the_release(scene, actor, actor.leave).lost
+
+
+@check(Rule.GRANTS, _has_stopping, nightly=BRIDGED)
+def stopping_after_a_cancellation(scene):
+    actor = scene.enter()
+    _assert_stopping_at_the_release(scene, actor, actor.stop)
+
+
 @check(Rule.GRANTS, lambda adapter: adapter.grants, flavors=BRIDGED)
 def no_entry_after_a_loss_while_the_caller_is_stalled(scene):
     """The grant is given and lost while a signal handler or another task keeps the caller from running."""

@@ -163,6 +163,7 @@ COORD_STEPS: Final[dict[str, Step]] = {
     "`queue.take(timeout=…)` raises `TooSlowError`": take_with_timeout,
     "let the block of `take()` end normally": end_the_block,
     "raise an exception in the block, which counts as a try": raise_in_the_block,
+    "There is no such attribute. Forget the item when its block ends and releases it. Inside the block, test "
     "`not item.lost`": is_not_lost,
     "the same, on a new path": put,
     "`with queue.take(wait=False) as item:`, then `item.data`": lambda queue: take(queue, wait=False),

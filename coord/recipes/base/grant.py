@@ -94,6 +94,7 @@ class Grant:
         self._czxid = standing.czxid
         self._deletion_watches: list[DeletionWatch] = []
         self._give_up_reason = ""
+        self._has_failed = False  # an exception or a cancellation has ended the block or the function
         self._hold_limit: HoldLimit | None = None
         self._on_loss: Callable[[], None] | None = None  # is called after the loss was logged
         self.stop_request: Final = StopRequest()
@@ -114,8 +115,14 @@ class Grant:
 
     @property
     def stopping(self) -> bool:
-        """Whether the function that received this grant should return, because it was asked to stop or the
-        grant is `lost`. Test this between pieces of work."""
+        """Whether the work for this grant should end: the function that received it was asked to stop, the
+        grant is `lost`, or an exception or a cancellation has ended its block or function. Test this between
+        pieces of work."""
+        return self._is_lost_or_asked_to_stop or self._has_failed
+
+    @property
+    def _is_lost_or_asked_to_stop(self) -> bool:
+        """`stopping` for coord's own decisions, which must not take an error for a request to stop."""
         return self.lost or self.stop_request.made.is_set()
 
     def loss(self, why: str = "") -> GrantLost:
@@ -255,6 +262,17 @@ class Grant:
                 self._on_loss()
 
 
+@contextmanager
+def stopping_on_failure(grant: Grant) -> Iterator[None]:
+    """Make `grant.stopping` true if an exception or a cancellation ends the block. Use this inside the
+    grant's guard, whose end wakes the callers of `wait_stopping`."""
+    try:
+        yield
+    except BaseException:
+        grant._has_failed = True
+        raise
+
+
 async def confirmed_guard(client: Client, policy: Loss) -> AbstractContextManager[Guard]:
     """Confirm that the session is alive, and return its guard, which is lost from the start if that fails."""
     is_confirmed = policy is Loss.EXPIRED or await client.session.confirm()
@@ -319,7 +337,8 @@ async def hold_grant(
                 if grant.lost:
                     raise_loss = True  # a context manager can skip its block only by raising
                 else:
-                    yield grant
+                    with stopping_on_failure(grant):
+                        yield grant
     except BaseException as failure:
         must_propagate = raise_loss and isinstance(failure, GrantLost)
         if grant is None or _is_more_than_loss(failure, grant) or must_propagate:

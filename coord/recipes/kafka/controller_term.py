@@ -22,7 +22,7 @@ from coord.client.observer import expecting
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.fence import FencedTransaction
-from coord.recipes.base.grant import Grant, confirmed_guard
+from coord.recipes.base.grant import Grant, confirmed_guard, stopping_on_failure
 from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.reentrancy import LockRequest
 from coord.recipes.base.release import abandoned_attempt_id, new_attempt_id, release_shared_name
@@ -149,7 +149,8 @@ async def as_controller(client: Client, chroot: str, broker_id: int, policy: Los
                 term = request.grant = Term(client, chroot, elected, guard)
                 async with background_task(lambda: _watch_controller_znode(client, term, guard)):
                     term.ensure()
-                    yield term
+                    with stopping_on_failure(term):
+                        yield term
         finally:
             # Also after a cancelled campaign: we may have been elected without knowing.
             await release_shared_name(client, chroot + CONTROLLER, attempt_id)

@@ -187,7 +187,7 @@ class FollowerTracker:
         await trio.lowlevel.checkpoint()
         while True:
             self._ensure_active()
-            if self._grant.stopping:
+            if self._grant._is_lost_or_asked_to_stop:
                 raise self._grant.loss("the function was asked to stop")
             if self._followers != known:
                 return self.followers

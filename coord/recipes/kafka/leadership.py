@@ -24,7 +24,7 @@ from trio_util import AsyncBool
 from coord import Client, Guard, Loss, NotReadOnly, SessionExpired
 from coord.internal.retry import Retry
 from coord.internal.tasks import unwrap_group
-from coord.recipes.base.grant import SHUTDOWN, confirmed_guard
+from coord.recipes.base.grant import SHUTDOWN, confirmed_guard, stopping_on_failure
 from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LeadershipLost, NotLeader
@@ -210,7 +210,7 @@ class _LedPartitions:
         """Run the function, and return when the grant is lost."""
         self._grants[grant.partition] = grant
         try:
-            with grant.nested_guard:
+            with grant.nested_guard, stopping_on_failure(grant):
                 if not grant.lost:
                     await self._call(grant)
                     await trio.sleep_forever()

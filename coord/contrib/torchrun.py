@@ -13,8 +13,10 @@ from __future__ import annotations
 
 import logging
 import os
+import pickle
 import socket
 import time
+import weakref
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from datetime import timedelta
@@ -22,6 +24,14 @@ from functools import partial
 from typing import Any, Final, TypeVar
 from uuid import uuid4
 
+
+def backend() -> Callable[[RendezvousParameters], RendezvousHandler]:
+    """What PyTorch calls to register the backend `coord`."""
+    return lambda params: _join_run(params)
+
+
+# PyTorch calls `backend` while it is being imported, so that function must precede these imports.
+# ruff: noqa: E402
 from torch.distributed import DistStoreError, Store
 from torch.distributed.elastic.rendezvous import (
     RendezvousConnectionError,
@@ -48,11 +58,8 @@ REQUEST_SECONDS: Final = 60.0
 """How long an agent waits for coord before its run fails."""
 RETENTION_SECONDS: Final = 7 * 24 * 3600.0
 """How long the znodes of a finished run are kept."""
-
-
-def backend() -> Callable[[RendezvousParameters], RendezvousHandler]:
-    """What PyTorch calls to register the backend `coord`."""
-    return _join_run
+POLL_SECONDS: Final = 0.5
+"""How often a new agent checks whether the earlier job with its id has ended."""
 
 
 def _join_run(params: RendezvousParameters) -> RendezvousHandler:
@@ -72,22 +79,71 @@ def _join_run(params: RendezvousParameters) -> RendezvousHandler:
     _with_retries(zk.ensure_chroot)
     run = f"{RUNS}/{znode_name(params.run_id)}"
     membership = ExitStack()
-    _while_available(zk, lambda: _join_agents(zk, run, membership))
+    _while_available(zk, lambda: _join_agents(zk, run, membership, _heartbeat_limit(params)))
     _delete_old_runs(zk)
-    return create_handler(
-        CoordStore(zk, f"{run}/store", membership), CoordBackend(zk, f"{run}/state"), params
+    store = CoordStore(zk, f"{run}/store", membership)
+    handler = create_handler(store, CoordBackend(zk, f"{run}/state"), params)
+    shutdown = handler.shutdown
+
+    def shut_down_and_leave() -> Any:
+        """Leave the party, so that a later launch in this process gets a clean state. The handler and its
+        store may still be used, so the client stays open as long as they exist."""
+        try:
+            return shutdown()
+        finally:
+            membership.close()
+            weakref.finalize(store, zk.close).atexit = False
+
+    handler.shutdown = shut_down_and_leave
+    return handler
+
+
+def _heartbeat_limit(params: RendezvousParameters) -> float:
+    """Return for how many seconds PyTorch counts an agent as alive after its last heartbeat."""
+    return float(params.get("keep_alive_interval", 5)) * float(params.get("keep_alive_max_attempt", 3))
+
+
+def _join_agents(zk: Client, run: str, membership: ExitStack, heartbeat_limit: float) -> None:
+    if _try_to_join(zk, run, membership, heartbeat_limit):
+        return
+    warn(
+        logger,
+        "an earlier job may still be using %s: waiting up to %g s after its last heartbeat, until it "
+        "continues or has ended",
+        run,
+        heartbeat_limit,
     )
+    while not _try_to_join(zk, run, membership, heartbeat_limit):
+        time.sleep(POLL_SECONDS)
 
 
-def _join_agents(zk: Client, run: str, membership: ExitStack) -> None:
+def _try_to_join(zk: Client, run: str, membership: ExitStack, heartbeat_limit: float) -> bool:
+    """Join the running job, or replace one that has ended. Return False if it is too early to tell."""
     agents = Party(zk, f"{run}/agents")
-    with Lock(zk, f"{run}/lock"):
-        if not agents.members():  # any existing state is from an earlier run with this id
+    with Lock(zk, f"{run}/lock") as grant:
+        has_agents = bool(agents.members())
+        now_ms = zk.get(grant.path)[1].ctime  # from the clock that also dates the state
+        with suppress(NoNode):
+            state, stat = zk.get(f"{run}/state")
+            is_recent = now_ms - stat.mtime < heartbeat_limit * 1000
+            # The agents of a closed state are about to leave. Those of an open one may only be cut off.
+            if is_recent and has_agents == _is_closed(state):
+                return False
+        if not has_agents:  # any existing state is from an earlier run with this id
             for part in ("state", "store"):
                 with suppress(NoNode):
                     zk.delete_recursive(f"{run}/{part}")
         zk.ensure_path(f"{run}/store")
         membership.enter_context(agents.join(f"{socket.gethostname()} {os.getpid()}".encode()))
+    return True
+
+
+def _is_closed(state: bytes) -> bool:
+    """Return whether the job has finished or failed. PyTorch unpickles the same bytes when an agent joins."""
+    try:
+        return bool(pickle.loads(state).closed)
+    except Exception:  # another version of PyTorch has written the state
+        return False
 
 
 def _access_options(server: str) -> dict[str, Any]:

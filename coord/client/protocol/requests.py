@@ -183,7 +183,9 @@ def reconfig_request(
         raise BadArguments(
             f"from_config must be a signed 64-bit integer, got {from_config!r}", operation="reconfig"
         )
-    for text in (joining, leaving, new_members):
+    for name, text in {"joining": joining, "leaving": leaving, "new_members": new_members}.items():
+        if text and not isinstance(text, str):
+            raise TypeError(f"reconfig: {name} must be a string with items separated by commas, got {text!r}")
         try:
             (text or "").encode()
         except UnicodeEncodeError:

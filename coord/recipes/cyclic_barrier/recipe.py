@@ -67,6 +67,8 @@ class CyclicBarrier(SharedContextManager[BarrierMember]):
             raise TypeError(f"count must be an integer, got {count!r} (cyclic barrier {path})")
         if not 1 <= index(count) <= COUNT_MAX:
             raise ValueError(f"count must be from 1 to {COUNT_MAX}, got {count} (cyclic barrier {path})")
+        if not isinstance(data, bytes | bytearray | memoryview | str):
+            raise TypeError(f"data must be bytes or str, got {data!r} (cyclic barrier {path})")
         super().__init__()
         self._zk = zk
         self.path = stripped_path(path or "/") or "/"

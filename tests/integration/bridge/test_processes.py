@@ -198,6 +198,28 @@ trio.run(main)
     assert "WouldBlock" not in errors
 
 
+def test_ctrl_c_while_a_trio_client_closes(server: EmbeddedServer) -> None:
+    """The server does not answer, so the client is still waiting for the end of its session."""
+    text = """
+import contextlib, coord, signal, trio, trio.testing
+from coord.testing import embedded_server
+async def interrupt():
+    await trio.testing.wait_all_tasks_blocked()
+    signal.raise_signal(signal.SIGINT)
+async def main():
+    async with embedded_server() as server:
+        with contextlib.ExitStack() as faults:
+            async with coord.connect(server.connect_string):
+                faults.enter_context(server.partition())
+                trio.lowlevel.spawn_system_task(interrupt)
+try:
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=5))
+except KeyboardInterrupt:
+    say("interrupted")
+"""
+    assert Script(text, server.connect_string).ends() == (0, "interrupted\n", "")
+
+
 def test_ctrl_c_ends_the_wait_of_an_elected_function(server: EmbeddedServer, zk: Client) -> None:
     text = """
 with connect(HOSTS, timeout=60) as zk:

@@ -100,3 +100,10 @@ async def test_reconfig_ignores_the_chroot() -> None:
         coord.connect(f"{ensemble.connect_string}/app", auth=[SUPER]) as zk,
     ):
         assert ids((await zk.reconfig(leaving="2"))[0]) == [1, 3]
+
+
+@pytest.mark.parametrize("name", ["joining", "leaving", "new_members"])
+async def test_a_list_is_refused_with_advice(name: str) -> None:
+    async with embedded_server() as server, coord.connect(server.connect_string) as zk:
+        with pytest.raises(TypeError, match=rf"{name} must be a string.*commas, got \['4'\]"):
+            await zk.reconfig(**{name: ["4"]})

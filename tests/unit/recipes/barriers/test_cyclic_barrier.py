@@ -390,6 +390,13 @@ async def test_a_hung_member_is_named_while_it_blocks_the_exit_and_the_next_grou
     await until(lambda: all(worker.member for worker in later))
 
 
+@pytest.mark.parametrize("data", [0, None])
+async def test_data_of_a_wrong_type_is_refused(zk: Client, data: object) -> None:
+    with pytest.raises(TypeError, match=f"data must be bytes or str, got {data}"):
+        CyclicBarrier(zk, "/barrier", 2, data)
+    assert CyclicBarrier(zk, "/barrier", 2, bytearray(b"rank 0")).data == b"rank 0"
+
+
 async def test_another_count_is_refused_only_while_it_has_members(zk: Client, nursery) -> None:
     waiting = Worker(zk, nursery, 3)
     await until_present(zk, 1)

@@ -184,7 +184,7 @@ def reconfig_request(
             f"from_config must be a signed 64-bit integer, got {from_config!r}", operation="reconfig"
         )
     for name, text in {"joining": joining, "leaving": leaving, "new_members": new_members}.items():
-        if text and not isinstance(text, str):
+        if not isinstance(text, str | None):
             raise TypeError(f"reconfig: {name} must be a string with items separated by commas, got {text!r}")
         try:
             (text or "").encode()

@@ -220,6 +220,31 @@ except KeyboardInterrupt:
     assert Script(text, server.connect_string).ends() == (0, "interrupted\n", "")
 
 
+def test_ctrl_c_after_each_step_of_a_trio_clients_close(server: EmbeddedServer) -> None:
+    text = """
+import coord, itertools, signal, trio
+class Interrupter(trio.abc.Instrument):
+    def __init__(self, steps):
+        self.steps = steps
+    def after_task_step(self, task):
+        self.steps -= 1
+        if self.steps == 0:
+            signal.raise_signal(signal.SIGINT)
+async def main(interrupter):
+    async with coord.connect(HOSTS, timeout=60):
+        trio.lowlevel.add_instrument(interrupter)
+    trio.lowlevel.remove_instrument(interrupter)
+for steps in itertools.count(1):
+    try:
+        trio.run(main, Interrupter(steps))
+    except KeyboardInterrupt:
+        continue
+    break
+say(steps > 3)
+"""
+    assert Script(text, server.connect_string).ends() == (0, "True\n", "")
+
+
 def test_ctrl_c_ends_the_wait_of_an_elected_function(server: EmbeddedServer, zk: Client) -> None:
     text = """
 with connect(HOSTS, timeout=60) as zk:

@@ -103,7 +103,8 @@ async def test_reconfig_ignores_the_chroot() -> None:
 
 
 @pytest.mark.parametrize("name", ["joining", "leaving", "new_members"])
-async def test_a_list_is_refused_with_advice(name: str) -> None:
+@pytest.mark.parametrize("items", [["4"], []])
+async def test_a_list_is_refused_with_advice(name: str, items: list[str]) -> None:
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
-        with pytest.raises(TypeError, match=rf"{name} must be a string.*commas, got \['4'\]"):
-            await zk.reconfig(**{name: ["4"]})
+        with pytest.raises(TypeError, match=rf"{name} must be a string.*commas, got \["):
+            await zk.reconfig(**{name: items})

@@ -60,6 +60,8 @@ RETENTION_SECONDS: Final = 7 * 24 * 3600.0
 """How long the znodes of a finished run are kept."""
 POLL_SECONDS: Final = 0.5
 """How often a new agent checks whether the earlier job with its id has ended."""
+LEAVE_SECONDS: Final = 5.0
+"""How long a new agent waits for the other agents of a job that has just finished or failed."""
 
 
 def _join_run(params: RendezvousParameters) -> RendezvousHandler:
@@ -104,20 +106,24 @@ def _heartbeat_limit(params: RendezvousParameters) -> float:
 
 
 def _join_agents(zk: Client, run: str, membership: ExitStack, heartbeat_limit: float) -> None:
-    if _try_to_join(zk, run, membership, heartbeat_limit):
+    leave_deadline = time.monotonic() + LEAVE_SECONDS
+    try_to_join = partial(_try_to_join, zk, run, membership, heartbeat_limit, leave_deadline)
+    if try_to_join():
         return
     warn(
         logger,
-        "an earlier job may still be using %s: waiting up to %g s after its last heartbeat, until it "
-        "continues or has ended",
+        "the previous job at %s may still be running; this agent waits until that job has reconnected, has "
+        "ended, or has sent no heartbeat for %g s",
         run,
         heartbeat_limit,
     )
-    while not _try_to_join(zk, run, membership, heartbeat_limit):
+    while not try_to_join():
         time.sleep(POLL_SECONDS)
 
 
-def _try_to_join(zk: Client, run: str, membership: ExitStack, heartbeat_limit: float) -> bool:
+def _try_to_join(
+    zk: Client, run: str, membership: ExitStack, heartbeat_limit: float, leave_deadline: float
+) -> bool:
     """Join the running job, or replace one that has ended. Return False if it is too early to tell."""
     agents = Party(zk, f"{run}/agents")
     with Lock(zk, f"{run}/lock") as grant:
@@ -125,9 +131,11 @@ def _try_to_join(zk: Client, run: str, membership: ExitStack, heartbeat_limit: f
         now_ms = zk.get(grant.path)[1].ctime  # from the clock that also dates the state
         with suppress(NoNode):
             state, stat = zk.get(f"{run}/state")
-            is_recent = now_ms - stat.mtime < heartbeat_limit * 1000
-            # The agents of a closed state are about to leave. Those of an open one may only be cut off.
-            if is_recent and has_agents == _is_closed(state):
+            if _is_closed(state):  # its agents are probably about to leave
+                must_wait = has_agents and time.monotonic() < leave_deadline
+            else:  # its agents may only be cut off
+                must_wait = not has_agents and now_ms - stat.mtime < heartbeat_limit * 1000
+            if must_wait:
                 return False
         if not has_agents:  # any existing state is from an earlier run with this id
             for part in ("state", "store"):

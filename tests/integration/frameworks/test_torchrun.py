@@ -131,7 +131,7 @@ def running(start_agent):
 
 def start_waiting_agent(start_agent, caplog):
     agent = start_agent(keep_alive_interval="50", keep_alive_max_attempt="60")
-    wait_until(lambda: agent.done() or "waiting up to 3000 s" in caplog.text)
+    wait_until(lambda: agent.done() or "no heartbeat for 3000 s" in caplog.text)
     assert not agent.done()
     return agent
 
@@ -165,11 +165,21 @@ def test_a_second_launch_starts_at_once_with_a_clean_state(start_agent, running,
     second = start_agent(keep_alive_interval="3000").result(WAIT_SECONDS)
     assert second.backend.get_state() is None
     assert not second.store.check(["key"])
-    assert "waiting" not in caplog.text
+    assert "previous job" not in caplog.text
 
 
 @pytest.mark.slow
-def test_a_second_launch_waits_for_the_other_hosts_of_the_first(start_agent, running, caplog):
+def test_the_wait_for_the_other_hosts_of_a_failed_job_is_limited(torchrun, start_agent, running, monkeypatch):
+    monkeypatch.setitem(torchrun.backend.__globals__, "LEAVE_SECONDS", 0.1)
+    start_agent().result(WAIT_SECONDS)  # this host keeps training
+    running.shutdown()
+    state, _ = start_agent(keep_alive_interval="3000").result(WAIT_SECONDS).backend.get_state()
+    assert pickle.loads(state).closed, "PyTorch then reports that the rendezvous is closed"
+
+
+@pytest.mark.slow
+def test_a_second_launch_waits_for_the_other_hosts(torchrun, start_agent, running, caplog, monkeypatch):
+    monkeypatch.setitem(torchrun.backend.__globals__, "LEAVE_SECONDS", WAIT_SECONDS)
     slower = start_agent().result(WAIT_SECONDS)
     running.shutdown()
     agent = start_waiting_agent(start_agent, caplog)

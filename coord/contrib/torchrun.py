@@ -112,9 +112,10 @@ def _join_agents(zk: Client, run: str, membership: ExitStack, heartbeat_limit: f
         return
     warn(
         logger,
-        "the previous job at %s may still be running; this agent waits until that job has reconnected, has "
-        "ended, or has sent no heartbeat for %g s",
+        "the previous job at %s may still be running, so this agent waits: at most %g s if that job is "
+        "closing, and otherwise until it has reconnected or has sent no heartbeat for %g s",
         run,
+        LEAVE_SECONDS,
         heartbeat_limit,
     )
     while not try_to_join():

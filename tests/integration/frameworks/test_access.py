@@ -125,10 +125,10 @@ def join_run(secure, monkeypatch):
     monkeypatch.setenv("COORD_TLS_CA", str(secure.ca))
     monkeypatch.setenv("COORD_AUTH", "digest:ann:secret")
     monkeypatch.setenv("COORD_ACL", "auth::cdrwa")
-    torchrun, stores = load_torchrun(monkeypatch, create_handler=lambda store, *_: store), []
+    torchrun, stores = load_torchrun(monkeypatch), []
 
     def join(endpoint):
-        stores.append(torchrun.backend()(SimpleNamespace(endpoint=endpoint, run_id="job", get={}.get)))
+        stores.append(torchrun.backend()(SimpleNamespace(endpoint=endpoint, run_id="job", get={}.get)).store)
         return stores[-1]
 
     yield join

@@ -109,8 +109,8 @@ def use_django(directory, monkeypatch):
 
 def use_torchrun(directory, monkeypatch):
     monkeypatch.setenv("TORCH_DISABLE_SHARE_RDZV_TCP_STORE", "1")
-    torchrun = load_torchrun(monkeypatch, create_handler=lambda store, *_: store)
-    store = torchrun.backend()(SimpleNamespace(endpoint="", run_id="job", get={}.get))
+    torchrun = load_torchrun(monkeypatch)
+    store = torchrun.backend()(SimpleNamespace(endpoint="", run_id="job", get={}.get)).store
     for membership in store._owned:
         membership.close()
     store._zk.close()

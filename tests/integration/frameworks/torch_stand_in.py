@@ -8,7 +8,11 @@ import sys
 from types import SimpleNamespace
 
 
-def load_torchrun(monkeypatch, create_handler=None):
+def handler_without_state(store, _backend, _params):
+    return SimpleNamespace(store=store, shutdown=lambda: True)
+
+
+def load_torchrun(monkeypatch, create_handler=handler_without_state):
     torch = SimpleNamespace(
         **dict.fromkeys(("Store", "RendezvousBackend", "RendezvousHandler", "RendezvousParameters"), object),
         **dict.fromkeys(("DistStoreError", "RendezvousConnectionError"), TimeoutError),

@@ -27,11 +27,10 @@ from uuid import uuid4
 
 def backend() -> Callable[[RendezvousParameters], RendezvousHandler]:
     """What PyTorch calls to register the backend `coord`."""
-    return lambda params: _join_run(params)
+    return lambda params: _join_run(params)  # `_join_run` may not be defined yet
 
 
-# PyTorch calls `backend` while it is being imported, so that function must precede these imports.
-# ruff: noqa: E402
+# ruff: noqa: E402  PyTorch calls `backend` during these imports, so that function must precede them.
 from torch.distributed import DistStoreError, Store
 from torch.distributed.elastic.rendezvous import (
     RendezvousConnectionError,

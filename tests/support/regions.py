@@ -29,9 +29,7 @@ from coord.testing.embedded import server_nursery
 from tests.support.latency import forward_with_delay
 from tests.unit.client.scripted import socket_pair
 
-linux_only = pytest.mark.skipif(
-    sys.platform != "linux", reason="the relay finds listeners as Linux allows it"
-)
+linux_only = pytest.mark.skipif(sys.platform != "linux", reason="`_is_listening` needs Linux's SO_REUSEADDR")
 
 _current_region = ContextVar("region", default="the test's region")
 
@@ -75,7 +73,8 @@ class Regions:
 
 
 def _is_listening(host, port):
-    """A server would notice a connection, so this tries to bind its port instead."""
+    """A server would notice a connection, so this tries to bind its port instead. With SO_REUSEADDR, Linux
+    refuses that if the port has a listener, but macOS allows it if the listener has the wildcard address."""
     with socket.socket() as sock:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

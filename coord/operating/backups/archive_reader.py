@@ -61,6 +61,11 @@ def coord_directory_in(path: Path) -> Path:
     return path / COORD_DIR if (path / COORD_DIR).is_dir() else path
 
 
+def lacks_log(coord_dir: Path) -> bool:
+    """Whether this is a server's directory without a log, as with a separate dataLogDir. Raises `OSError`."""
+    return (coord_dir / "epochs").exists() and not (coord_dir / LOG_DIR).exists()
+
+
 def _directories(path: Path) -> list[Path]:
     coord_dir = coord_directory_in(path)
     require_finished(coord_dir)
@@ -127,7 +132,7 @@ def replay(
 
 def _replay(files: DataFiles, until_zxid: int | None, until_ms: int | None) -> tuple[Machine, int]:
     coord_dir = coord_directory_in(files.path)
-    if (coord_dir / "epochs").exists() and not (coord_dir / LOG_DIR).exists():
+    if lacks_log(coord_dir):
         raise DataNotFound(
             f"{coord_dir} has no log; copy the directory `log` there from the server's dataLogDir"
         )

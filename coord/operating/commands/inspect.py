@@ -18,13 +18,19 @@ from coord.errors import CoordError, ProtocolError
 from coord.internal.formatting import format_size, utc_time
 from coord.internal.logs import one_line
 from coord.internal.tokens import last_token_of
-from coord.operating.backups.archive_reader import DataNotFound, coord_directory_in, find_files, read_batches
+from coord.operating.backups.archive_reader import (
+    DataNotFound,
+    coord_directory_in,
+    find_files,
+    lacks_log,
+    read_batches,
+)
 from coord.replica.audit import digest_names, names_of
 from coord.replica.request_parts import parts_of
 from coord.state.snapshot_codec import SnapshotScanner
 from coord.storage import backup_file, metadata_files, snapshots
 from coord.storage.files import FileGone, StorageDamaged, total_size, wrap_os_errors
-from coord.storage.metadata_files import LOG_DIR, SNAPSHOT_DIR, add_version_hint
+from coord.storage.metadata_files import SNAPSHOT_DIR, add_version_hint
 from coord.storage.segments import first_zxid_of, read_valid_prefix, scan_segment
 from coord.storage.unfinished import is_unfinished
 from coord.wire.log_entry import Batch
@@ -296,8 +302,7 @@ def _segments_in(directory: Path) -> list[Path]:
 def _has_log_elsewhere(coord_dir: Path) -> bool:
     """Whether the directory looks like that of a server with a separate dataLogDir."""
     with wrap_os_errors(coord_dir):
-        lacks_log = (coord_dir / "epochs").exists() and not (coord_dir / LOG_DIR).exists()
-    return lacks_log and not is_unfinished(coord_dir)
+        return lacks_log(coord_dir) and not is_unfinished(coord_dir)
 
 
 def _has_only_metadata(coord_dir: Path) -> bool:

@@ -1,4 +1,4 @@
-"""While several clients are writing, an iteration replies and polls again before it closes a batch."""
+"""While several clients are writing, an iteration replies and polls again before it passes a batch on."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
 import trio
@@ -24,8 +24,8 @@ from coord.recipes.base.timeouts import NO_LIMIT, WaitLimit
 from coord.recipes.kafka.inspection import Inspector, targets_of
 from coord.recipes.kafka.plan_execution import PlanExecution
 from coord.recipes.kafka.records import CLUSTER_ID, Replicas, check_topic, deletion_marker_path
-from coord.recipes.kafka.reports import topics_command
-from coord.recipes.kafka.unclean_election import UncleanElection
+from coord.recipes.kafka.reports import DiskReport, name_brokers, topics_command
+from coord.recipes.kafka.unclean_election import REFUSED_BY_KAFKA, UncleanElection
 from coord.recipes.kafka.views import BrokerView
 from coord.tools.command_io import Output
 from coord.tools.formats import counted
@@ -230,6 +230,8 @@ def _describe_loss(key: TopicPartition, leader: int | None) -> str:
 async def _preview_election(topics: Topics, out: Output, election: UncleanElection) -> int | None:
     """Print the partition and its candidates, and return the broker that would lead. Fail with the reason if
     the partition's condition does not allow the election."""
+    if await _inspector(topics).kafka_is_controller():
+        raise ExitWith(FAILED, REFUSED_BY_KAFKA)
     key = election.which
     report = await topics.describe([key.topic])
     for subject, problem in report.problems:
@@ -242,18 +244,35 @@ async def _preview_election(topics: Topics, out: Output, election: UncleanElecti
         out(Note(f"this election appends the partition {key} to its topic"))
         return election.broker
     out(PartitionLine(key, partition))
-    candidates = await _inspector(topics).describe_disks(key, report.view.topics[key.topic])
+    disks = await _inspector(topics).describe_disks(key, report.view.topics[key.topic])
     live = await _inspector(topics).live_brokers()
     try:
-        leader, _ = election.decide(tuple(candidates), partition.state, live)
+        leader, _ = election.decide(tuple(disks), partition.state, live)
     except ValueError as error:
         raise ExitWith(FAILED, str(error)) from None
-    for broker, disk in candidates.items():
-        if broker in live:
-            out(Note(f"broker {broker} is a candidate: {disk}"))
+    for text in _describe_candidates(disks, live):
+        out(Note(text))
     choice = ", unless you name another with --broker" if election.broker is None else ""
     out(Note(f"broker {leader} would lead{choice}"))
     return leader
+
+
+def _describe_candidates(disks: Mapping[int, DiskReport], live: Collection[int]) -> Iterator[str]:
+    candidates = {broker: disk for broker, disk in disks.items() if broker in live}
+    for broker, disk in candidates.items():
+        yield f"broker {broker} is a candidate: {disk.explanation}"
+    if not candidates:
+        return
+    latest = max(disk.in_sync_at for disk in candidates.values())
+    if latest:
+        last = [broker for broker, disk in candidates.items() if disk.in_sync_at == latest]
+        yield f"of the candidates, {name_brokers(last)} {'was' if len(last) == 1 else 'were'} last in sync"
+    else:
+        yield "no candidate is known to have been in sync with its present disk"
+    for broker, disk in disks.items():
+        if disk.in_sync_at > latest:
+            advice = "start it before the election if you can"
+            yield f"warning: broker {broker} was in sync more recently, but is not registered: {advice}"
 
 
 async def _wait_for_deletion(topics: Topics, topic: str, timeout: float | None) -> None:

@@ -237,7 +237,7 @@ def plan(
     "--broker",
     type=NUMBER,
     metavar="ID",
-    help="New leader.  [default: the live replica with the oldest disk, or else the first]",
+    help="New leader.  [default: the live replica that was last in sync]",
 )
 @click.option(
     "--leader-epoch",

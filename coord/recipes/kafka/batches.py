@@ -25,17 +25,23 @@ REQUEST_BYTES: Final = 1_000_000
 OPERATION_BYTES: Final = 200
 """The estimated size of an operation in a transaction, with a partition's state but without the path."""
 
+DEPARTURE_BYTES: Final = 33
+"""How much a partition's state grows at most for a replica that has left the ISR."""
+
 
 def split(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
     return (items[start : start + size] for start in range(0, len(items), size))
 
 
-def first_batch(items: Iterable[T], path_bytes: Callable[[T], int], bytes_max: int = WRITE_BYTES) -> list[T]:
-    """The first items that fit into one transaction; at least one, unless there is none."""
+def first_batch(
+    items: Iterable[T], variable_bytes: Callable[[T], int], bytes_max: int = WRITE_BYTES
+) -> list[T]:
+    """The first items that fit into one transaction; at least one, unless there is none. `variable_bytes`
+    returns what an item needs beyond `OPERATION_BYTES`, such as its path."""
     batch: list[T] = []
     size = 0
     for item in items:
-        size += path_bytes(item) + OPERATION_BYTES
+        size += variable_bytes(item) + OPERATION_BYTES
         if batch and (len(batch) == WRITE_BATCH or size > bytes_max):
             break
         batch.append(item)

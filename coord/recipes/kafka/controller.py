@@ -83,7 +83,7 @@ class Controller:
     `BrokerRegistry.run_controller`.
 
     With `unclean`, an out-of-sync replica may lead if no other is left, which loses the data that it lacks.
-    The replica with the oldest disk is preferred.
+    The replica that was last in sync is preferred.
     With `rebalance`, preferred leaders take over again as soon as they can, and otherwise only on request.
     With `assume_in_sync`, every live replica counts as in sync, which suits brokers that have no data to
     replicate: a partition then has a leader whenever one of its replicas is registered. Otherwise only a

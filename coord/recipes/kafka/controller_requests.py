@@ -123,8 +123,8 @@ class Shutdowns:
     def _is_needed(self, path: str, broker: int) -> bool:
         if broker in self._obstacles and self._delays(self._obstacles[broker], path, broker):
             return True
-        for key, (state, _, _, _, _) in self._cache.states.items():
-            if state is not None and broker in state.isr and self._delays(key, path, broker):
+        for key, stored in self._cache.states.items():
+            if stored.state is not None and broker in stored.state.isr and self._delays(key, path, broker):
                 self._obstacles[broker] = key
                 return True
         return False

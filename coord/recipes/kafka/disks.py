@@ -69,7 +69,12 @@ async def read_replaced_records(zk: Client, chroot: str, brokers: Iterable[int])
     return stats
 
 
+async def read_move_request_czxid(zk: Client, chroot: str) -> int | None:
+    """Return when the pending request for moves was created, if there is a readable one."""
+    (request,) = await read_znodes(zk, [chroot + REASSIGN_PARTITIONS])
+    return request.stat.czxid if isinstance(request, Node) else None
+
+
 async def read_start_of_moves(zk: Client, chroot: str, record: Stat) -> int:
     """Return the zxid at which the disks that moves are adding to a topic count as replaced."""
-    (request,) = await read_znodes(zk, [chroot + REASSIGN_PARTITIONS])
-    return start_of_moves(record.mzxid, request.stat.czxid if isinstance(request, Node) else None)
+    return start_of_moves(record.mzxid, await read_move_request_czxid(zk, chroot))

@@ -14,13 +14,14 @@ import trio
 from coord import Client, NoAuth, NoNode, Watch
 from coord.client.compound_operations import read_or_watch
 from coord.internal.retry import Retry
+from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import views
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.damage import read_znodes
 from coord.recipes.kafka.disks import read_replaced_records, read_start_of_moves
-from coord.recipes.kafka.partition_rules import oldest_disk_first, origin_of
+from coord.recipes.kafka.partition_rules import last_in_sync, origin_of, unclean_order
 from coord.recipes.kafka.records import (
     BROKERS,
     CONTROLLER,
@@ -41,12 +42,14 @@ from coord.recipes.kafka.records import (
 )
 from coord.recipes.kafka.reports import (
     ClusterReport,
+    DiskReport,
     PartitionReport,
     explain_disk,
     explain_lost_disk,
     report_partition,
 )
 from coord.recipes.kafka.topic_views import read_view
+from coord.recipes.kafka.unclean_election import decode_old_state
 
 _NO_CONTROLLER: Final = "there is no controller"
 
@@ -90,6 +93,11 @@ class Inspector:
         node = await read_or_watch(self._zk, self._zk.get, self._chroot + CONTROLLER, None)
         return None if node is None else views.decode_or_none(decode_controller, node[0])
 
+    async def kafka_is_controller(self) -> bool:
+        """Whether the controller is a real Kafka broker. Only coord writes the field `attempt`."""
+        node = await read_or_watch(self._zk, self._zk.get, self._chroot + CONTROLLER, None, linearizable=True)
+        return node is not None and "attempt" not in (parse_json_object(node[0]) or {})
+
     async def report(self, topics: Collection[str] | None) -> ClusterReport:
         """Raises `NoNode` if one of the `topics` does not exist."""
         requested: Mapping[TopicPartition, Replicas] = {}
@@ -130,7 +138,7 @@ class Inspector:
                 problems.append((str(key), explain_lost_disk(self._chroot, key, isr, replaced)))
         return problems
 
-    async def describe_disks(self, key: TopicPartition, record: TopicRecord) -> dict[int, str]:
+    async def describe_disks(self, key: TopicPartition, record: TopicRecord) -> dict[int, DiskReport]:
         """Describe the disk of each of the partition's replicas, in the order for an unclean election."""
         replicas = record.replicas[key.partition]
         adding = record.adding.get(key.partition, ())
@@ -138,9 +146,14 @@ class Inspector:
         stats = await read_replaced_records(self._zk, self._chroot, replicas)
         replacements = {broker: stat.mzxid for broker, stat in stats.items()}
         added_at = await read_start_of_moves(self._zk, self._chroot, record_stat)
+        (node,) = await read_znodes(self._zk, [self.path_of_state(key)])
+        _, departures = decode_old_state(key, node)
+        in_sync_at = last_in_sync(departures, replacements)
         return {
-            broker: explain_disk(stats.get(broker), is_being_added=broker in adding)
-            for broker in oldest_disk_first(replicas, replacements, adding, added_at)
+            broker: DiskReport(
+                explain_disk(stats.get(broker), is_being_added=broker in adding), in_sync_at.get(broker, 0)
+            )
+            for broker in unclean_order(replicas, departures, replacements, adding, added_at)
         }
 
     async def damaged_topics(self, valid: Collection[str]) -> dict[str, str]:

@@ -25,17 +25,23 @@ from coord.internal.retry import Retry
 from coord.recipes.errors import BadRecord, GrantLost, NotLeader
 from coord.recipes.kafka.damage import Reading, read_znodes
 from coord.recipes.kafka.disks import read_replacements
-from coord.recipes.kafka.partition_rules import replaced_replicas, restarted_replicas, with_isr
+from coord.recipes.kafka.partition_rules import (
+    departures_after,
+    replaced_replicas,
+    restarted_replicas,
+    with_isr,
+)
 from coord.recipes.kafka.records import (
     ISR_CHANGE,
     ISR_CHANGES,
     SHUTDOWNS,
     TOPICS,
+    Departures,
     PartitionState,
     Replicas,
     TopicPartition,
     broker_path,
-    decode_state,
+    decode_state_and_departures,
     encode_partitions,
     encode_state,
     state_path,
@@ -71,7 +77,10 @@ class IsrChange:
 
 
 class LeaderGrant(Protocol):
-    """The part of `PartitionGrant` that decides whether a change may still be written."""
+    """The part of `PartitionGrant` that decides whether a change may still be written, and its size."""
+
+    @property
+    def follower_count(self) -> int: ...
 
     def check_state(self, stored: StoredState | None) -> None: ...
 
@@ -115,6 +124,7 @@ class _Write:
 
     change: IsrChange
     old: PartitionState
+    old_departures: Departures
     stat: Stat
     new: PartitionState
     restarted: set[int] = field(default_factory=set)
@@ -141,6 +151,10 @@ class _Write:
         if with_isr(replicas, self.old, self.eligible, remove) is not self.old:
             # Remove restarted followers now: this write's newer mzxid hides the restart from the controller.
             self.new = with_isr(replicas, self.old, self.eligible, remove | self.restarted)
+
+    def encode(self) -> bytes:
+        departures = departures_after(self.old, self.stat.mzxid, self.old_departures, self.new.isr)
+        return encode_state(self.new, departures)
 
     def reason_for(self, follower: int) -> str:
         """Return why a follower is in only one of the two ISRs."""
@@ -195,21 +209,21 @@ class IsrWriter:
         writes = {}
         for pending, node in zip(batch, nodes, strict=True):
             with pending.catch():
-                state, stat = self._own_state(pending.change, node)
+                state, departures, stat = self._own_state(pending.change, node)
                 if pending.grant is not None:
                     pending.grant.check_state(StoredState(state, stat.version, stat.czxid, stat.mzxid))
                     pending.grant.ensure()
-                writes[pending] = _Write(pending.change, old=state, stat=stat, new=state)
+                writes[pending] = _Write(pending.change, state, departures, stat, new=state)
         return writes
 
-    def _own_state(self, change: IsrChange, node: Reading) -> tuple[PartitionState, Stat]:
+    def _own_state(self, change: IsrChange, node: Reading) -> tuple[PartitionState, Departures, Stat]:
         if isinstance(node, NoAuth):
             raise node
         current = None
         if isinstance(node, Node):
-            current = decode_state(*change.which, node.data)
+            current, departures = decode_state_and_departures(*change.which, node)
             if (current.leader, current.leader_epoch) == (change.leader, change.leader_epoch):
-                return current, node.stat
+                return current, departures, node.stat
         text = f"broker {change.leader} is not the leader of {change.which} in epoch {change.leader_epoch}"
         raise NotLeader(f"{text}; the current state is {current}", path=self.path_of(change))
 
@@ -259,7 +273,7 @@ class IsrWriter:
             transaction.check(self._chroot + TOPICS, topics.version)
         brokers: set[int] = set()
         for pending, write in writes.items():
-            transaction.set(self.path_of(write.change), encode_state(write.new), version=write.stat.version)
+            transaction.set(self.path_of(write.change), write.encode(), version=write.stat.version)
             brokers.update([write.change.leader], write.eligible)
             pending.sent = write
         registrations.check_unchanged(transaction)

@@ -19,7 +19,7 @@ import trio
 from coord import BadVersion, RequestTooLarge
 from coord.internal.retry import Retry
 from coord.recipes.errors import BadRecord
-from coord.recipes.kafka.batches import BatchLimit, first_batch
+from coord.recipes.kafka.batches import DEPARTURE_BYTES, BatchLimit, first_batch
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter, LeaderGrant, PendingChange
 from coord.recipes.kafka.records import PartitionState, TopicPartition
 from coord.recipes.kafka.refusals import REFUSALS
@@ -69,12 +69,14 @@ class IsrQueue:
                 partitions.add(pending.change.which)
                 yield pending
 
-    def _path_bytes(self, pending: PendingChange) -> int:
+    def _variable_bytes(self, pending: PendingChange) -> int:
         """The notification repeats the topic's name."""
-        return len(self._writer.path_of(pending.change)) + len(pending.change.which.topic)
+        assert pending.grant is not None
+        path_bytes = len(self._writer.path_of(pending.change)) + len(pending.change.which.topic)
+        return path_bytes + DEPARTURE_BYTES * pending.grant.follower_count
 
     async def _write_batch(self) -> None:
-        batch = first_batch(islice(self._next_changes(), self._limit.items), self._path_bytes)
+        batch = first_batch(islice(self._next_changes(), self._limit.items), self._variable_bytes)
         try:
             with Retry(BadVersion, new_session=False), self._limit.attempt(len(batch)):
                 await self._writer.attempt(batch)

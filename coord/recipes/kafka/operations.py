@@ -39,12 +39,13 @@ class TopicOperations(ABC):
     @abstractmethod
     async def reassign(self, targets: Mapping[TopicPartition, Sequence[int]]) -> None: ...
 
-    @abstractmethod
-    async def _kafka_is_controller(self) -> bool: ...
-
     @property
     def _inspector(self) -> Inspector:
         return Inspector(self.zk, self.chroot)
+
+    @idempotent()
+    async def _kafka_is_controller(self) -> bool:
+        return await self._inspector.kafka_is_controller()
 
     @idempotent()
     async def _racks(self) -> dict[int, str | None]:
@@ -141,8 +142,8 @@ class TopicOperations(ABC):
         self, partition: TopicPartition, broker: int | None = None, *, leader_epoch: int | None = None
     ) -> PartitionState:
         """Make an out-of-sync replica the leader of an offline partition, and return the new state. **The
-        writes that this replica lacks are lost.** `broker` defaults to the first registered replica with
-        the oldest disk. A replica that a move is adding counts as a new disk.
+        writes that this replica lacks are lost.** `broker` defaults to the registered replica that was last
+        in sync, and among equals to the first one with the oldest disk.
 
         With `leader_epoch`, `broker` leads in that epoch, even if the partition has a leader or has lost its
         state. The broker need not be registered, and becomes a replica if it is none. Use this after a
@@ -160,10 +161,7 @@ class TopicOperations(ABC):
             if broker is None:
                 raise ValueError("an election with a leader epoch also needs the broker that is to lead")
         if await self._kafka_is_controller():
-            raise ValueError(
-                "Kafka's brokers accept a leader only from their own controller: request an unclean election "
-                "with kafka-leader-election.sh"
-            )
+            raise ValueError(unclean_election.REFUSED_BY_KAFKA)
         election = unclean_election.UncleanElection(which, broker, leader_epoch)
         return await unclean_election.elect(self.zk, self.chroot, election)
 

@@ -62,7 +62,7 @@ class GuardedBroker:
     broker_watch: BrokerWatch
 
 
-@internal_members("check_state", "nested_guard", "set_replicas")
+@internal_members("check_state", "follower_count", "nested_guard", "set_replicas")
 class PartitionGrant(Grant):
     """The leadership of one partition in one leader epoch. Its loss raises `LeadershipLost`.
 
@@ -197,6 +197,10 @@ class PartitionGrant(Grant):
         """Return a transaction that the server applies only while the partition is in this leader epoch.
         Otherwise it raises `LeadershipLost`."""
         return _LeaderTransaction(self)
+
+    @property
+    def follower_count(self) -> int:
+        return len(self._other_replicas)
 
     def set_replicas(self, replicas: Replicas) -> None:
         self._other_replicas = tuple(replica for replica in replicas if replica != self._broker.id)

@@ -29,7 +29,7 @@ from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import batches
 from coord.recipes.kafka.controller_term import Term
 from coord.recipes.kafka.decision_log import Decision, log_decisions, log_offline
-from coord.recipes.kafka.disks import read_replacements
+from coord.recipes.kafka.disks import read_move_request_czxid, read_replacements
 from coord.recipes.kafka.partition_rules import (
     ClusterState,
     after_data_loss,
@@ -141,7 +141,7 @@ class LeaderElector:
         }
         return assigned.union(
             key
-            for key, (state, _, _, _, _) in self._cache.states.items()
+            for key, (state, _, _, _, _, _) in self._cache.states.items()
             if state is not None and (state.leader in brokers or not brokers.isdisjoint(state.isr))
         )
 
@@ -178,7 +178,7 @@ class LeaderElector:
         reply, the batch is queued again, and the caller must read the brokers again."""
         self._term.ensure()
         queue = next(queue for queue in self._queues if queue)
-        keys = batches.first_batch(islice(queue, self._batch), self._path_bytes)
+        keys = batches.first_batch(islice(queue, self._batch), self._variable_bytes)
         await self._report_impossible_epochs(keys)
         self._confirm_earlier_writes(keys)
         decisions: list[Decision] = []
@@ -211,9 +211,11 @@ class LeaderElector:
         state = None if stored is None else stored.state
         return state is not None and state.controller_epoch > self._term.epoch
 
-    def _path_bytes(self, key: TopicPartition) -> int:
-        paths = 1 if key in self._cache.states else 3  # a first state may need both of its parents
-        return paths * (len(self._cache.chroot) + len(key.topic))
+    def _variable_bytes(self, key: TopicPartition) -> int:
+        path_bytes = len(self._cache.chroot) + len(key.topic)
+        if key not in self._cache.states:
+            return 3 * path_bytes  # a first state may need both of its parents
+        return path_bytes + batches.DEPARTURE_BYTES * len(self._cache.replicas(key) or ())
 
     def _decide(self, key: TopicPartition) -> tuple[Decision | None, bool]:
         """Return the change that the partition needs, if any, and whether that is the final one."""
@@ -235,6 +237,7 @@ class LeaderElector:
             self.cluster,
             self._term.epoch,
             preferred=self._rebalance or key in self.preferred,
+            departures=() if stored is None else stored.departures,
             adding=topic.record.adding.get(key.partition, ()),
             added_at=start_of_moves(topic.mzxid, self.move_request_czxid),
         )
@@ -261,16 +264,16 @@ class LeaderElector:
         cache, transaction = self._cache, self._term.transaction()
         updates = [decision for decision in decisions if decision.old is not None]
         creations = [decision for decision in decisions if decision.old is None]
+        departures = {key: cache.states[key].departures_after(new) for key, _, new, _ in updates}
         for key, _, new, _ in updates:
-            transaction.set(
-                cache.chroot + state_path(*key), encode_state(new), version=cache.states[key].version
-            )
+            data = encode_state(new, departures[key])
+            transaction.set(cache.chroot + state_path(*key), data, version=cache.states[key].version)
         await self._add_creations(transaction, creations)
         self.registrations.check_unchanged(transaction)
         results = await transaction.commit()
         for (key, _, new, _), stat in zip(updates, results, strict=False):
             assert isinstance(stat, Stat)
-            cache.store(key, new, stat)
+            cache.store(key, new, departures[key], stat)
         cache.invalidate_states(decision.key for decision in creations)  # a create returns no Stat
 
     async def _add_creations(self, transaction: FencedTransaction, creations: Sequence[Decision]) -> None:
@@ -371,6 +374,8 @@ async def elect_leaders(
             replacements = await read_replacements(zk, chroot)
             cluster = replace(cluster, epochs=registrations.epochs, replacements=replacements)
             elector.set_cluster(cluster, registrations)
+            if cluster.unclean:
+                elector.move_request_czxid = await read_move_request_czxid(zk, chroot)
             while True:
                 elector.enqueue(await cache.refresh())
                 if not elector.has_work:

@@ -17,7 +17,14 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from operator import itemgetter
 
-from coord.recipes.kafka.records import NO_LEADER, PartitionState, Replicas, TopicRecord, check_int
+from coord.recipes.kafka.records import (
+    NO_LEADER,
+    Departures,
+    PartitionState,
+    Replicas,
+    TopicRecord,
+    check_int,
+)
 
 # -- replica assignment ---------------------------------------------------------------------------------
 
@@ -88,7 +95,19 @@ def _assign_by_rack(
             used[racks[broker]] += 1
             load[broker] += 1
         assignment[partition] = tuple(replicas)
-    return assignment
+    return _spread_successors(assignment, racks)
+
+
+def _spread_successors(assignment: Mapping[int, Replicas], racks: Mapping[int, str]) -> dict[int, Replicas]:
+    """Reorder each partition's followers, because the first one succeeds a failed leader. Followers in other
+    racks come first, and among them the one that succeeds this leader in the fewest partitions so far."""
+    successions = Counter[tuple[int, ...]]()
+    reordered = {}
+    for partition, (leader, *followers) in assignment.items():
+        followers.sort(key=lambda broker: (racks[broker] == racks[leader], successions[leader, broker]))
+        reordered[partition] = (leader, *followers)
+        successions[reordered[partition][:2]] += 1
+    return reordered
 
 
 def _alternate_racks(ids: Sequence[int], racks: Mapping[int, str]) -> list[int]:
@@ -224,16 +243,39 @@ def start_of_moves(record_mzxid: int, request_czxid: int | None) -> int:
     return record_mzxid if request_czxid is None else min(record_mzxid, request_czxid)
 
 
-def oldest_disk_first(
-    replicas: Replicas, replacements: Mapping[int, int], adding: Replicas, added_at: int
+def departures_after(old: PartitionState, mzxid: int, departures: Departures, isr: Replicas) -> Departures:
+    """Return the departures for a state with `isr`. It follows `old`, which was written at `mzxid` and has
+    `departures`."""
+    zxids = dict(departures) | dict.fromkeys(old.isr, mzxid)
+    return drop_departures(sorted(zxids.items()), isr)
+
+
+def drop_departures(departures: Iterable[tuple[int, int]], brokers: Collection[int]) -> Departures:
+    """Return the departures of all but `brokers`."""
+    return tuple((broker, zxid) for broker, zxid in departures if broker not in brokers)
+
+
+def last_in_sync(departures: Departures, replacements: Mapping[int, int]) -> dict[int, int]:
+    """Return when each broker was last in sync, unless its disk has been replaced since."""
+    return {broker: zxid for broker, zxid in departures if replacements.get(broker, 0) <= zxid}
+
+
+def unclean_order(
+    replicas: Replicas,
+    departures: Departures,
+    replacements: Mapping[int, int],
+    adding: Replicas,
+    added_at: int,
 ) -> Replicas:
-    """Return the replicas in the order for an unclean election. Those that a move is `adding` may be empty,
-    so their disks count as replaced at the zxid `added_at`."""
+    """Return the replicas in the order for an unclean election: the one that was last in sync comes first,
+    and among equals the one with the oldest disk. Those that a move is `adding` may be empty, so their disks
+    count as replaced at the zxid `added_at`."""
+    in_sync_at = last_in_sync(departures, replacements)
 
     def empty_at(broker: int) -> int:
         return max(replacements.get(broker, 0), added_at if broker in adding else 0)
 
-    return tuple(sorted(replicas, key=empty_at))
+    return tuple(sorted(replicas, key=lambda broker: (-in_sync_at.get(broker, 0), empty_at(broker))))
 
 
 def first_state(replicas: Replicas, live: Collection[int], controller_epoch: int) -> PartitionState | None:
@@ -349,6 +391,7 @@ def decide_state(
     controller_epoch: int,
     *,
     preferred: bool = True,
+    departures: Departures = (),
     adding: Replicas = (),
     added_at: int = 0,
 ) -> PartitionState | None:
@@ -356,7 +399,7 @@ def decide_state(
 
     In this order: a failed leader is replaced, replicas that have caught up are in sync again, the preferred
     leader leads again if it can (and `preferred` is true), and leaving brokers give up their leadership.
-    `adding` and `added_at` are for `oldest_disk_first`.
+    `departures`, `adding` and `added_at` are for `unclean_order`.
     """
     live, leaving = cluster.live, cluster.leaving
     staying = cluster.staying
@@ -367,7 +410,8 @@ def decide_state(
     any_may_lead = cluster.unclean or cluster.assume_in_sync
     candidates = replicas
     if any_may_lead and not any(broker in live for broker in state.isr):
-        candidates = oldest_disk_first(replicas, cluster.replacements, adding, added_at)
+        relevant = () if cluster.assume_in_sync else departures  # brokers without data are equally complete
+        candidates = unclean_order(replicas, relevant, cluster.replacements, adding, added_at)
     new = after_failure(candidates, state, live, controller_epoch, unclean=any_may_lead)
     if caught_up := [broker for broker in replicas if broker in cluster.caught_up and broker in staying]:
         new = after_return(replicas, new, caught_up, controller_epoch)

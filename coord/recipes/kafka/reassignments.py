@@ -27,6 +27,7 @@ from coord.recipes.kafka.damage import decode_or_reason
 from coord.recipes.kafka.partition_leaders import LeaderElector
 from coord.recipes.kafka.partition_rules import (
     begin_reassignment,
+    drop_departures,
     end_reassignment,
     end_unstarted_reassignment,
     is_reassigning,
@@ -201,11 +202,13 @@ class Reassignments:
         def notified(number: int) -> set[int]:
             return subscribers.intersection(record.removing.get(number, ()))
 
-        batch = batches.first_batch(
-            islice(endings, self._limit.items),
-            lambda n: path_bytes + REMOVAL_ENTRY_BYTES * len(notified(n)),
-            room,
-        )
+        def variable_bytes(number: int) -> int:
+            state = endings[number][1]
+            out_of_sync = 0 if state is None else len(record.target(number)) - len(state.isr)
+            departure_bytes = batches.DEPARTURE_BYTES * out_of_sync
+            return path_bytes + departure_bytes + REMOVAL_ENTRY_BYTES * len(notified(number))
+
+        batch = batches.first_batch(islice(endings, self._limit.items), variable_bytes, room)
         states = {number: state for number in batch if (state := endings[number][1]) is not None}
         removals: dict[int, dict[int, int]] = {}
         for number in filter(notified, list(states)):
@@ -274,8 +277,11 @@ class Reassignments:
         record = merge_partitions(stored.record, parts)
         transaction.set(cache.chroot + topic_path(topic), encode_topic(record), version=stored.version)
         for number, state in states.items():
-            version = cache.states[TopicPartition(topic, number)].version
-            transaction.set(cache.chroot + state_path(topic, number), encode_state(state), version=version)
+            old = cache.states[TopicPartition(topic, number)]
+            # A removed replica may discard its log, so its departure must not count if it is added again.
+            kept = drop_departures(old.departures_after(state), stored.record.removing.get(number, ()))
+            path = cache.chroot + state_path(topic, number)
+            transaction.set(path, encode_state(state, kept), version=old.version)
         for broker, epochs in removals.items():
             assert record.topic_id is not None
             add_removal(transaction, cache.chroot, broker, ReplicaRemoval(topic, record.topic_id, epochs))

@@ -9,7 +9,7 @@ relative to Kafka's chroot.
 - For old tools, integers stay integers, timestamps stay strings, and host and port are always set.
 - Kafka ignores what coord adds. The field `attempt` identifies a write after a lost reply.
   `/admin/controlled_shutdown` replaces the RPC with which Kafka's brokers request a controlled shutdown.
-  docs/design/broker_data_safety.md has the other znodes.
+  docs/design/broker_data_safety.md has the other znodes, and the field `last_in_sync` of a state.
 - The `check_` functions apply Kafka's rules to input. Decoding does not, so that old records stay readable.
 """
 
@@ -22,6 +22,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Self
 
+from coord import Node
 from coord.recipes.base.json_data import parse_json
 from coord.recipes.base.names import key_text
 from coord.recipes.errors import BadRecord
@@ -321,23 +322,50 @@ class PartitionState:
     isr: tuple[int, ...]
 
 
-def encode_state(state: PartitionState) -> bytes:
-    return encode_record(
-        {
-            "version": 1,
-            "leader": state.leader,
-            "leader_epoch": state.leader_epoch,
-            "controller_epoch": state.controller_epoch,
-            "isr": state.isr,
-        }
-    )
+Departures = tuple[tuple[int, int], ...]
+"""The brokers that have left a partition's ISR, each with the mzxid of the last state that had it there.
+A state stores them in its field `last_in_sync`."""
+
+
+def encode_state(state: PartitionState, departures: Departures = ()) -> bytes:
+    record: dict[str, Any] = {
+        "version": 1,
+        "leader": state.leader,
+        "leader_epoch": state.leader_epoch,
+        "controller_epoch": state.controller_epoch,
+        "isr": state.isr,
+    }
+    if departures:
+        record["last_in_sync"] = departures
+    return encode_record(record)
 
 
 def decode_state(topic: str, partition: int, data: bytes) -> PartitionState:
     with parse_record(data, state_path(topic, partition), "partition state") as record:
-        leader, leader_epoch = int(record["leader"]), int(record["leader_epoch"])
-        isr = tuple(int(broker) for broker in record["isr"])
-        return PartitionState(leader, leader_epoch, int(record["controller_epoch"]), isr)
+        return _state(record)
+
+
+def decode_state_and_departures(topic: str, partition: int, node: Node) -> tuple[PartitionState, Departures]:
+    with parse_record(node.data, state_path(topic, partition), "partition state") as record:
+        return _state(record), _departures(record, node.stat.czxid, node.stat.mzxid)
+
+
+def _state(record: Mapping[str, Any]) -> PartitionState:
+    leader, leader_epoch = int(record["leader"]), int(record["leader_epoch"])
+    isr = tuple(int(broker) for broker in record["isr"])
+    return PartitionState(leader, leader_epoch, int(record["controller_epoch"]), isr)
+
+
+def _departures(record: Mapping[str, Any], czxid: int, mzxid: int) -> Departures:
+    """Return the departures that name an earlier write of this znode, and so have not been imported."""
+    if "last_in_sync" not in record:
+        return ()
+    try:
+        return tuple(
+            (int(broker), int(zxid)) for broker, zxid in record["last_in_sync"] if czxid <= zxid < mzxid
+        )
+    except (TypeError, ValueError, OverflowError):  # the state is usable without the field
+        return ()
 
 
 def encode_controller(broker_id: int, *, timestamp_ms: int, attempt_id: bytes = b"") -> bytes:

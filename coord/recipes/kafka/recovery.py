@@ -91,6 +91,7 @@ class _Attempt:
         self._chroot = chroot
         self._metadata = Metadata(chroot)
         self._versions: dict[str, int] = {}
+        self._state_data: dict[TopicPartition, bytes] = {}
 
     async def read(self, registered: Collection[int], inventories: Sequence[Inventory]) -> Metadata:
         metadata = self._metadata
@@ -147,6 +148,7 @@ class _Attempt:
             if (data := found.get(records.state_path(*key))) is None:
                 parents.update(dict.fromkeys(_parents(key), key.topic))
             else:
+                self._state_data[key] = data
                 self._metadata.states[key] = views.decode_or_none(records.decode_state, *key, data)
         await self._read_data(parents)
 
@@ -221,8 +223,10 @@ class _Attempt:
                 missing = [path for path in _parents(key) if path not in existing]
                 existing.update(missing)
                 yield from map(_Write, missing)
-            if state != self._metadata.states.get(key):
-                yield _Write(records.state_path(*key), records.encode_state(state))
+            # This also drops the departures of an unchanged state, whose disks may have been replaced.
+            data = records.encode_state(state)
+            if data != self._state_data.get(key):
+                yield _Write(records.state_path(*key), data)
 
     def _size(self, write: _Write) -> int:
         return len(self._chroot) + len(write.path) + len(write.data)

@@ -82,6 +82,15 @@ class ClusterReport:
         return dict(sorted(counts.items()))
 
 
+@dataclass(frozen=True, slots=True)
+class DiskReport:
+    """What is known about a replica's disk before an unclean election."""
+
+    explanation: str
+    in_sync_at: int
+    """The zxid at which the replica was last in sync with this disk, or 0 if that is unknown."""
+
+
 def report_partition(
     record: TopicRecord,
     number: int,

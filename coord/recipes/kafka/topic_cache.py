@@ -55,13 +55,15 @@ from coord.recipes.caches.cache import RereadTimer
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.cluster_id import ClusterIdentity
 from coord.recipes.kafka.damage import LOST_STATE, Reading, decode_or_reason, find_lost_states, read_znodes
+from coord.recipes.kafka.partition_rules import departures_after
 from coord.recipes.kafka.records import (
     TOPICS,
+    Departures,
     PartitionState,
     Replicas,
     TopicPartition,
     TopicRecord,
-    decode_state,
+    decode_state_and_departures,
     decode_topic,
     state_path,
     topic_path,
@@ -102,6 +104,12 @@ class StoredState(NamedTuple):
     czxid: int
     mzxid: int
     version_hash: int | None = None
+    departures: Departures = ()
+
+    def departures_after(self, new: PartitionState) -> Departures:
+        """Return the departures for `new`, which is to replace this valid state."""
+        assert self.state is not None
+        return departures_after(self.state, self.mzxid, self.departures, new.isr)
 
 
 _UNREADABLE: Final = StoredState(None, -1, 0, 0)
@@ -245,9 +253,12 @@ class TopicCache:
 
     # -- for a consumer that writes -----------------------------------------------------------------
 
-    def store(self, key: TopicPartition, state: PartitionState | None, stat: Stat) -> None:
+    def store(
+        self, key: TopicPartition, state: PartitionState | None, departures: Departures, stat: Stat
+    ) -> None:
         """Record the result of our own write, which then need not be read."""
-        self.states[key] = StoredState(state, stat.version, stat.czxid, stat.mzxid, self._version_hash(stat))
+        version_hash = self._version_hash(stat)
+        self.states[key] = StoredState(state, stat.version, stat.czxid, stat.mzxid, version_hash, departures)
         self._changed[key] = None
 
     def invalidate_topic(self, topic: str) -> None:
@@ -437,10 +448,13 @@ class TopicCache:
             self.states[key] = _UNREADABLE
             self._set_damage(key, self._note_unreadable(node))
         elif old is None or old.version_hash != self._version_hash(node.stat):
-            decoded = decode_or_reason(decode_state, *key, node.data)
-            state, damage = (None, decoded) if isinstance(decoded, str) else (decoded, None)
-            self.store(key, state, node.stat)
-            self._set_damage(key, damage)
+            decoded = decode_or_reason(decode_state_and_departures, *key, node)
+            if isinstance(decoded, str):
+                self.store(key, None, (), node.stat)
+                self._set_damage(key, decoded)
+            else:
+                self.store(key, *decoded, node.stat)
+                self._set_damage(key, None)
 
     # -- damage -------------------------------------------------------------------------------------
 

@@ -44,7 +44,6 @@ from coord.client.observer import expecting
 from coord.internal.retry import Retry, idempotent
 from coord.internal.thread_group import computations
 from coord.internal.urgent_warning import warn
-from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.kafka import partition_leaders, recovery, views
@@ -67,7 +66,6 @@ from coord.recipes.kafka.partition_rules import (
 )
 from coord.recipes.kafka.records import (
     ADMIN,
-    CONTROLLER,
     DELETE_TOPICS,
     PREFERRED_ELECTION,
     REASSIGN_PARTITIONS,
@@ -416,11 +414,6 @@ class Topics(TopicOperations):
                 await self.zk.create(path, data)
             return True
         return False
-
-    async def _kafka_is_controller(self) -> bool:
-        """Whether the controller is a real Kafka broker. Only coord writes the field `attempt`."""
-        node = await self._node(CONTROLLER)
-        return node is not None and "attempt" not in (parse_json_object(node.data) or {})
 
     async def elect_preferred(self, partitions: Collection[TopicPartition] | None = None) -> None:
         """Request that preferred leaders lead, where possible: for every partition if None.

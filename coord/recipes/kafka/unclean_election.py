@@ -8,24 +8,28 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
 from coord import BadVersion, Client, Node, NodeExists, NoNode, Transaction
 from coord.client.compound_operations import get_many
 from coord.internal.retry import Retry
+from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import views
+from coord.recipes.kafka.damage import Reading
 from coord.recipes.kafka.disks import read_replacements, read_start_of_moves
-from coord.recipes.kafka.partition_rules import oldest_disk_first
+from coord.recipes.kafka.partition_rules import departures_after, drop_departures, unclean_order
 from coord.recipes.kafka.records import (
     CONTROLLER_EPOCH,
     TOPICS,
+    Departures,
     PartitionState,
     Replicas,
     TopicPartition,
     TopicRecord,
     decode_epoch,
-    decode_state,
+    decode_state_and_departures,
     decode_topic,
     encode_state,
     encode_topic,
@@ -41,6 +45,11 @@ logger = logging.getLogger("recipes")
 
 _ELECTED: Final = (
     "unclean election for %s on request: broker %d leads in epoch %d, and is the only in-sync replica"
+)
+
+REFUSED_BY_KAFKA: Final = (
+    "Kafka's brokers accept a leader only from their own controller: request an unclean election with "
+    "kafka-leader-election.sh"
 )
 
 
@@ -110,13 +119,13 @@ async def elect(zk: Client, chroot: str, election: UncleanElection) -> Partition
             record = TopicRecord({}) if topic is None else decode_topic(which.topic, topic.data)
             if parent is None or topic is None or not election.applies_to(record):
                 break
-            state = None if stored is None else views.decode_or_none(decode_state, *which, stored.data)
+            state, departures = decode_old_state(which, stored)
             if not (retry.maybe_applied and sent is not None and _follows_from(state, sent)):
                 replicas = record.replicas.get(which.partition, ())
                 adding = record.adding.get(which.partition, ())
                 replacements = await read_replacements(zk, chroot, replicas)
                 added_at = await read_start_of_moves(zk, chroot, topic.stat)
-                candidates = oldest_disk_first(replicas, replacements, adding, added_at)
+                candidates = unclean_order(replicas, departures, replacements, adding, added_at)
                 leader, leader_epoch = election.decide(candidates, state, registrations.epochs)
                 controller_epoch = 0 if epoch is None else decode_epoch(epoch.data)
                 sent = PartitionState(leader, leader_epoch, controller_epoch, (leader,))
@@ -124,11 +133,22 @@ async def elect(zk: Client, chroot: str, election: UncleanElection) -> Partition
                 transaction.check(chroot + TOPICS, parent.stat.version)  # fails if the topic was recreated
                 registrations.check_unchanged(transaction)
                 _ensure_replica(transaction, chroot, which, record, topic.stat.version, leader)
-                await _write_state(zk, transaction, chroot, which, stored, sent)
+                data = encode_state(sent, drop_departures(departures, sent.isr))
+                await _write_state(zk, transaction, chroot, which, stored, data)
                 await transaction.commit()
             logger.warning(_ELECTED, which, sent.leader, sent.leader_epoch)
             return sent
     raise NoNode(f"there is no partition {which}", path=chroot + topic_path(which.topic))
+
+
+def decode_old_state(which: TopicPartition, node: Reading) -> tuple[PartitionState | None, Departures]:
+    """Return the state that an election replaces, or None if there is no valid one. The departures include
+    the members of its ISR, which the election removes."""
+    if isinstance(node, Node):
+        with suppress(BadRecord):
+            state, departures = decode_state_and_departures(*which, node)
+            return state, departures_after(state, node.stat.mzxid, departures, isr=())
+    return None, ()
 
 
 def _follows_from(state: PartitionState | None, sent: PartitionState) -> bool:
@@ -163,13 +183,13 @@ async def _write_state(
     chroot: str,
     which: TopicPartition,
     stored: Node | None,
-    state: PartitionState,
+    data: bytes,
 ) -> None:
     if stored is not None:
-        transaction.set(chroot + state_path(*which), encode_state(state), version=stored.stat.version)
+        transaction.set(chroot + state_path(*which), data, version=stored.stat.version)
         return
     parents = [chroot + partitions_path(which.topic), chroot + partition_path(*which)]
     for path, node in zip(parents, await get_many(zk, parents), strict=True):
         if node is None:
             transaction.create(path)
-    transaction.create(chroot + state_path(*which), encode_state(state))
+    transaction.create(chroot + state_path(*which), data)

@@ -324,14 +324,53 @@ def test_the_printed_command_previews_the_election_of_one_partition(cluster, run
     preview = run(printed_command(problem))
     assert f"{topic}-0  replicas" in preview.out
     assert f"{topic}-1" not in preview.out
-    first, second, choice, _ = preview.err.splitlines()
+    first, second, last_in_sync, warning, choice, _ = preview.err.splitlines()
     assert "broker 1 is a candidate: its disk was last replaced at 2" in first
     assert (
         "broker 3 is a candidate: no replacement of its disk is known, and a move is still adding" in second
     )
+    assert "no candidate is known to have been in sync with its present disk" in last_in_sync
+    assert "warning: broker 2 was in sync more recently, but is not registered" in warning
     assert "broker 1 would lead" in choice
     elected = run(printed_command(problem).replace("elect", "elect --force"))
     assert elected.out.startswith(f"broker 1 leads {topic}-0")
+
+
+@pytest.mark.slow
+def test_the_preview_names_the_candidate_that_was_last_in_sync(cluster):
+    cluster.create("orders", "1:2:3")
+    for broker, shown in ((1, "isr 2,3 "), (2, "isr 3 "), (3, "leader none")):
+        cluster.stop(broker)
+        cluster.until_shown(shown)
+    cluster.start(1)
+    preview = cluster.run("elect orders-0").err
+    assert "warning: broker 2 was in sync more recently, but is not registered" in preview
+    assert "broker 1 would lead" in preview
+
+    cluster.start(2)
+    preview = cluster.run("elect orders-0").err
+    assert "of the candidates, broker 2 was last in sync" in preview
+    assert "warning: broker 2" not in preview
+    assert "broker 2 would lead" in preview
+    assert "loses every write that broker 2 lacks" in preview
+    assert cluster.json("elect orders-0 --force")[0]["leader"] == 2
+
+
+@pytest.mark.slow
+def test_the_preview_does_not_recommend_an_election_that_kafka_would_ignore(server, run):
+    with blocking.connect(server) as zk:
+        cluster = Cluster(zk, run)
+        cluster.start(1)
+        cluster.topics.create("orders", {0: [1, 2]})
+        state = b'{"version":1,"leader":-1,"leader_epoch":1,"controller_epoch":1,"isr":[2]}'
+        zk.create(f"{cluster.chroot}/brokers/topics/orders/partitions/0/state", state, make_parents=True)
+        zk.create(f"{cluster.chroot}/controller", b'{"version":2,"brokerid":1,"timestamp":"1"}')
+        preview = cluster.run("elect orders-0")
+        cluster.stop(1)
+        zk.delete_recursive(cluster.chroot)
+    assert preview.code == 1
+    assert "kafka-leader-election.sh" in preview.err
+    assert "--force" not in preview.err
 
 
 @pytest.mark.slow

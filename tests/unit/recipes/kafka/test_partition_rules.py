@@ -85,6 +85,20 @@ def test_racks_alternate() -> None:
     }
 
 
+@pytest.mark.parametrize("start", range(9))
+def test_with_racks_the_survivors_share_the_partitions_of_a_failed_broker(start: int) -> None:
+    racks = {1: "a", 2: "b", 3: "c"}
+    assignment = assign(racks, partitions=60, replication=3, racks=racks, start=start)
+    successions = Counter(replicas[:2] for replicas in assignment.values())
+    assert list(successions.values()) == [10] * 6
+
+
+def test_a_successor_is_in_another_rack_if_a_follower_is() -> None:
+    racks = {1: "a", 2: "a", 3: "b", 4: "b"}
+    assignment = assign(racks, partitions=24, replication=3, racks=racks)
+    assert all(racks[leader] != racks[successor] for leader, successor, _ in assignment.values())
+
+
 def test_racks_must_be_known_for_all_brokers_or_for_none() -> None:
     assert assign([1, 2], partitions=1, replication=2, racks={1: None, 2: None}) == {0: (1, 2)}
     with pytest.raises(ValueError, match=r"brokers \[2\] have no rack"):

@@ -250,14 +250,17 @@ async def _preview_election(topics: Topics, out: Output, election: UncleanElecti
         leader, _ = election.decide(tuple(disks), partition.state, live)
     except ValueError as error:
         raise ExitWith(FAILED, str(error)) from None
-    for text in _describe_candidates(disks, live):
+    isr = () if partition.state is None else partition.state.isr
+    for text in _describe_candidates(disks, live, isr, leader):
         out(Note(text))
     choice = ", unless you name another with --broker" if election.broker is None else ""
     out(Note(f"broker {leader} would lead{choice}"))
     return leader
 
 
-def _describe_candidates(disks: Mapping[int, DiskReport], live: Collection[int]) -> Iterator[str]:
+def _describe_candidates(
+    disks: Mapping[int, DiskReport], live: Collection[int], isr: Replicas, leader: int
+) -> Iterator[str]:
     candidates = {broker: disk for broker, disk in disks.items() if broker in live}
     for broker, disk in candidates.items():
         yield f"broker {broker} is a candidate: {disk.explanation}"
@@ -270,7 +273,8 @@ def _describe_candidates(disks: Mapping[int, DiskReport], live: Collection[int])
     else:
         yield "no candidate is known to have been in sync with its present disk"
     for broker, disk in disks.items():
-        if disk.in_sync_at > latest:
+        # The partition's own line already shows the dead members of the ISR.
+        if disk.in_sync_at > latest and broker not in (*isr, leader):
             advice = "start it before the election if you can"
             yield f"warning: broker {broker} was in sync more recently, but is not registered: {advice}"
 

@@ -324,13 +324,12 @@ def test_the_printed_command_previews_the_election_of_one_partition(cluster, run
     preview = run(printed_command(problem))
     assert f"{topic}-0  replicas" in preview.out
     assert f"{topic}-1" not in preview.out
-    first, second, last_in_sync, warning, choice, _ = preview.err.splitlines()
+    first, second, last_in_sync, choice, _ = preview.err.splitlines()
     assert "broker 1 is a candidate: its disk was last replaced at 2" in first
     assert (
         "broker 3 is a candidate: no replacement of its disk is known, and a move is still adding" in second
     )
     assert "no candidate is known to have been in sync with its present disk" in last_in_sync
-    assert "warning: broker 2 was in sync more recently, but is not registered" in warning
     assert "broker 1 would lead" in choice
     elected = run(printed_command(problem).replace("elect", "elect --force"))
     assert elected.out.startswith(f"broker 1 leads {topic}-0")
@@ -346,11 +345,12 @@ def test_the_preview_names_the_candidate_that_was_last_in_sync(cluster):
     preview = cluster.run("elect orders-0").err
     assert "warning: broker 2 was in sync more recently, but is not registered" in preview
     assert "broker 1 would lead" in preview
+    assert "was in sync more recently" not in cluster.run("elect orders-0 --broker 2 --leader-epoch 9").err
 
     cluster.start(2)
     preview = cluster.run("elect orders-0").err
     assert "of the candidates, broker 2 was last in sync" in preview
-    assert "warning: broker 2" not in preview
+    assert "was in sync more recently" not in preview
     assert "broker 2 would lead" in preview
     assert "loses every write that broker 2 lacks" in preview
     assert cluster.json("elect orders-0 --force")[0]["leader"] == 2

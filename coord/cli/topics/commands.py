@@ -275,8 +275,10 @@ def _describe_candidates(
     for broker, disk in disks.items():
         # The partition's own line already shows the dead members of the ISR.
         if disk.in_sync_at > latest and broker not in (*isr, leader):
-            advice = "start it before the election if you can"
-            yield f"warning: broker {broker} was in sync more recently, but is not registered: {advice}"
+            yield (
+                f"warning: broker {broker} was in sync more recently than any candidate, but is not "
+                "registered: start it before the election if you can"
+            )
 
 
 async def _wait_for_deletion(topics: Topics, topic: str, timeout: float | None) -> None:

@@ -343,7 +343,7 @@ def test_the_preview_names_the_candidate_that_was_last_in_sync(cluster):
         cluster.until_shown(shown)
     cluster.start(1)
     preview = cluster.run("elect orders-0").err
-    assert "warning: broker 2 was in sync more recently, but is not registered" in preview
+    assert "warning: broker 2 was in sync more recently than any candidate, but is not registered" in preview
     assert "broker 1 would lead" in preview
     assert "was in sync more recently" not in cluster.run("elect orders-0 --broker 2 --leader-epoch 9").err
 

@@ -3,8 +3,9 @@
 It also provides the servers that a page uses. `test_readme` and `test_docs` select the pages. Each kind of
 block is handled as follows:
 
-- ``python`` with an import is a program; without one, the body of a function in which `zk` is a client and
-  every recipe is imported; with tests in it, pytest runs them. With a caption it is only written to a file.
+- ``python`` is a program, unless it has no import or uses `zk` without defining it. Such a fragment runs in a
+  block in which `zk` is a client and every recipe is imported: in trio if it has ``async`` or ``await``, and
+  otherwise in a thread. pytest runs a block with tests. With a caption, a block is only written to a file.
 - ``console``: lines that begin with ``$ `` are commands, the lines below each are what it prints. With a
   caption ("first terminal") it is typed into a terminal of that name, which may keep running what was
   started there; ``^C``, ``^Z`` and ``^M`` (Enter) press these keys.
@@ -31,6 +32,7 @@ other page shares a server, and has a chroot of its own there.
 
 from __future__ import annotations
 
+import ast
 import configparser
 import io
 import json
@@ -86,7 +88,7 @@ _OPTION = re.compile(r":(?P<name>[\w-]+): *(?P<value>.*)")
 _TERMINAL_LABEL = re.compile(r"\*\*([\w ]*terminal)\*\*", re.IGNORECASE)
 _FILE_LABEL = re.compile(r"\*\*`([^`]+)`\*\*")
 _COMMENT_LABEL = re.compile(r"<!-- (caption|not run): (.+) -->")
-_SURROUNDINGS = """
+_TRIO_SURROUNDINGS = """
 import coord
 import trio
 from recipes import *
@@ -97,6 +99,13 @@ async def main():
 {body}
 
 trio.run(main)
+"""
+_THREAD_SURROUNDINGS = """
+import coord
+from coord.blocking import *
+
+with connect("127.0.0.1:2181") as zk:
+{body}
 """
 
 
@@ -158,11 +167,23 @@ def _block(info: str, body: list[str], line: int, title: str, options: dict[str,
     return Block(language, "\n".join(body).strip("\n") + "\n", line, title, options)
 
 
+def is_fragment(block: str) -> bool:
+    """Return whether a block of Python needs a client and imports around it."""
+    if not re.search(r"^(import|from) ", block, re.MULTILINE):
+        return True
+    nodes = list(ast.walk(ast.parse(block)))
+    uses = [type(node.ctx) for node in nodes if isinstance(node, ast.Name) and node.id == "zk"]
+    is_parameter = any(isinstance(node, ast.arg) and node.arg == "zk" for node in nodes)
+    return set(uses) == {ast.Load} and not is_parameter
+
+
 def program(block: str) -> str:
     """A block of Python as a whole program."""
-    if re.search(r"^(import|from) ", block, re.MULTILINE):
+    if not is_fragment(block):
         return block
-    return _SURROUNDINGS.format(body=textwrap.indent(block, 8 * " "))
+    if re.search(r"\b(async|await) ", block):
+        return _TRIO_SURROUNDINGS.format(body=textwrap.indent(block, 8 * " "))
+    return _THREAD_SURROUNDINGS.format(body=textwrap.indent(block, 4 * " "))
 
 
 def run_python(code: str, name: str) -> str:
@@ -299,7 +320,7 @@ class Page:
             self._tests[f"test_line_{block.line}"] = self._to_actual(block.text)
         elif block.language == "python" and not block.caption:
             code = "\n" * block.line + self._to_actual(block.text)
-            if not re.search(r"^(import|from) ", block.text, re.MULTILINE):
+            if is_fragment(block.text):
                 code = self._to_actual(program(block.text))
             self._printed = self._to_documented(self._run_python(code))
 

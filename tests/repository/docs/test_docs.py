@@ -29,7 +29,16 @@ from docs import limits_table, reference_pages, settings_tables
 from docs.check_links import check
 from docs.extensions import drawings, graph, import_graph, sequence
 from docs.extensions.api import separated
-from tests.repository.docs.documents import LANGUAGES, Block, Page, blocks, commands, has_tests, pattern_of
+from tests.repository.docs.documents import (
+    LANGUAGES,
+    Block,
+    Page,
+    blocks,
+    commands,
+    has_tests,
+    pattern_of,
+    program,
+)
 from tests.repository.docs.readers import Environments, ReadersPage
 from tests.repository.test_tidy import MAY_IMPORT
 from tests.support.extent import NIGHTLY, nightly_only
@@ -468,6 +477,23 @@ def test_a_label_applies_to_the_next_block_only(label: str, language: str, optio
     first, second = blocks(f"{label}\n\n```text\none\n```\n\n```text\ntwo\n```\n")
     assert (first.language, first.options) == (language, options)
     assert (second.language, second.options) == ("text", {})
+
+
+@pytest.mark.parametrize(
+    ("block", "connection"),
+    [
+        ("zk.sync()\n", "\nwith connect("),
+        ("import json\nzk.sync()\n", "\nwith connect("),
+        ("await zk.sync()\n", "async with coord.connect("),
+        ("from coord.blocking import LazyClient\nzk = LazyClient()\nzk.sync()\n", None),
+        ("import json\ndef work(zk):\n    zk.sync()\n", None),
+    ],
+)
+def test_only_a_fragment_gets_a_client_of_its_flavor(block: str, connection: str | None) -> None:
+    if connection is None:
+        assert program(block) == block
+    else:
+        assert connection in program(block)
 
 
 def test_a_console_is_commands_and_what_they_print() -> None:

@@ -36,7 +36,7 @@ def test_the_schema_describes_every_default() -> None:
 
 
 def test_the_manual_lists_every_value() -> None:
-    page = (CONTRIB.parent / "docs/howto/helm.md").read_text()
+    page = (CONTRIB.parent / "docs/reference/helm_values.md").read_text()
     assert [name for name, _, _ in settings() if f"`{name}`" not in page] == []
 
 

@@ -436,7 +436,7 @@ def _conftest_imports(tree: ast.AST) -> Iterator[int]:
 
 DESIGN = sorted(page.relative_to(ROOT).as_posix() for page in (ROOT / "docs/design").glob("*.md"))
 DOCUMENTS = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "tests/README.md", *DESIGN]
-DOCUMENTS += ["recipes/README.md", "demos/README.md", "SECURITY.md", "CHANGELOG.md"]
+DOCUMENTS += ["recipes/README.md", "demos/README.md", "SECURITY.md", "CHANGELOG.md", "CHANGELOG-archive.md"]
 
 
 @pytest.mark.parametrize("document", DOCUMENTS)

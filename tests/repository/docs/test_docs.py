@@ -71,8 +71,10 @@ RUNNING = [
 ]
 ENSEMBLES = ("howto-upgrades",)
 """Pages that start many processes."""
-USES_FILES_OF = {"howto-topics": DOCS / "howto" / "brokers.md"}
-"""Pages whose examples run the programs that the reader has saved from another page."""
+CONTINUES = {"howto-topics": DOCS / "howto" / "brokers.md"}
+"""Pages whose examples use the files and the terminals that the reader has left from another page."""
+SETUP_OF = {"howto-stuck_locks": Path(__file__).with_name("stuck_holders.md")}
+"""Pages whose commands repair a failure, each with the file whose blocks cause it."""
 
 
 # -- what the pages say ---------------------------------------------------------------------------------
@@ -114,7 +116,7 @@ def test_the_examples_of_a_page_run_as_shown_for_its_readers(
 
 def run_page(page: Page, file: Path) -> None:
     with page:
-        for block in [*borrowed_files(file), *page.blocks]:
+        for block in [*borrowed_blocks(file), *setup_blocks(file), *page.blocks]:
             if block.language not in LANGUAGES:
                 continue
             try:
@@ -127,11 +129,16 @@ def run_page(page: Page, file: Path) -> None:
         page.finish()
 
 
-def borrowed_files(file: Path) -> list[Block]:
-    source = USES_FILES_OF.get(name_of(file))
+def borrowed_blocks(file: Path) -> list[Block]:
+    source = CONTINUES.get(name_of(file))
     if source is None:
         return []
-    return [block for block in blocks(text_of(source)) if block.language == "python" and block.caption]
+    return [block for block in blocks(text_of(source)) if block.caption and block.language != "text"]
+
+
+def setup_blocks(file: Path) -> list[Block]:
+    source = SETUP_OF.get(name_of(file))
+    return [] if source is None else blocks(text_of(source))
 
 
 def is_program(block: Block) -> bool:

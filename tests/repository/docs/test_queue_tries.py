@@ -30,7 +30,7 @@ def test_the_table_gives_the_duration_of_the_tries() -> None:
         assert seconds_until_last_try(int(tries)) // UNIT_SECONDS[unit] == int(number)
 
 
-@pytest.mark.parametrize("name", ["queues.md", "service.md"])
+@pytest.mark.parametrize("name", ["queues.md", "shutdown.md"])
 def test_the_programs_for_copying_survive_an_outage_of_several_minutes(name: str) -> None:
     page = (HOWTO / name).read_text(encoding="utf-8")
     programs = "".join(block.text for block in blocks(page) if block.caption.endswith(".py"))

@@ -29,6 +29,10 @@ STAGING = ("staging1", "staging2", "staging3")
 LOST_MEMBER = "A lost member"
 RESTORE = "Restore from a backup"
 SUPERUSER_SECTION = "Define the superuser"
+ADD_SUPERUSER_LINE = (
+    'echo "DigestAuthenticationProvider.superDigest=super:'
+    '$(printf super:PASSWORD | openssl sha1 -binary | base64)" >> /etc/coord/zoo.cfg'
+)
 RECONFIG = "coord --server zk1 --auth digest:super:PASSWORD reconfig"
 AHEAD_OF_THE_CLOCK = 1 << 62
 """A token that a restore grants in 2043."""
@@ -151,6 +155,8 @@ class Drill:
 
 def define_superuser(drill: Drill) -> None:
     """Without the password, a client can neither reconfigure nor give itself the permission."""
+    for machine in drill.production:
+        drill.type(ADD_SUPERUSER_LINE, on=machine)
     drill.follow(SUPERUSER_SECTION)
     for attempt in (
         "reconfig --remove 3",

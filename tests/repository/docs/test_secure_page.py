@@ -69,8 +69,20 @@ $ issue eve /O=Example/CN=eve extendedKeyUsage=clientAuth
 …
 $ coord --server localhost:2184 --auth sasl:bob:bobs-password --tls-ca ca.pem create /of-bob
 coord: create /of-bob: permission denied by the znode's ACL
+$ export COORD_TLS_CA=ca.pem
+$ billing lock /billing/locks/export -- coord get /billing/invoices
+sent
+$ acl=sasl:billing:cdrwa billing once /billing/own --every 1h -- true
+$ coord --auth sasl:bob:bobs-password jobs --pause /billing/own
+coord: get /billing/own/timetable: permission denied by the znode's ACL
+$ acl=sasl:billing:cdrwa billing lock /billing/l -- env COORD_AUTH=sasl:bob:bobs-password
+> coord unlock --force /billing/l
+coord: unlock /billing/l: permission denied by the znode's ACL
 """
-"""Another client gets a certificate. One with a password is no super user, either."""
+"""Another client gets a certificate. One with a password is no super user, either.
+
+The command of a team's lock has the team's credentials, and nobody else can pause its job or free its lock.
+"""
 
 
 # -- the table of keys ------------------------------------------------------------------------------------

@@ -29,6 +29,38 @@ NAMES = ("fastapi.md", "django.md", "celery.md", "apscheduler.md")
 """If two pages have a file of the same name, the later page counts."""
 PAGES = [Path(__file__).parents[3] / "docs" / "howto" / name for name in NAMES]
 
+PRICES = """\
+import asyncio
+from contextlib import asynccontextmanager
+
+from coord import aio
+from coord.contrib.starlette import lifespan
+from fastapi import FastAPI, Request
+
+
+@asynccontextmanager
+async def app_lifespan(app):
+    async with lifespan("127.0.0.1:2181")(app) as state:
+        async with asyncio.timeout(30):
+            zk = await state["coord"].connected()
+
+        async with aio.Once(zk, "/jobs/announce").turn(app.version) as grant:
+            if grant:  # one worker does this while the others wait
+                print("announcing", app.version)
+
+        async with aio.watch_config(zk, "/config/shop", default={"discount": 0}) as config:
+            yield {**state, "config": config}
+
+
+app = FastAPI(version="1.4", lifespan=app_lifespan)
+
+
+@app.get("/discount")
+async def discount(request: Request):
+    return request.state.config.value
+"""
+"""The application that "Use coord during startup" in fastapi.md describes."""
+
 Worker = Callable[[str], ModuleType]
 
 
@@ -36,7 +68,7 @@ Worker = Callable[[str], ModuleType]
 def worker(coord_server: ServerHandle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Worker:
     """Imports a file of the pages, as a process of its own would."""
     texts = [page.read_text(encoding="utf-8") for page in PAGES]
-    files = {block.caption: block.text for text in texts for block in blocks(text)}
+    files = {block.caption: block.text for text in texts for block in blocks(text)} | {"prices.py": PRICES}
 
     def start(name: str) -> ModuleType:
         file = tmp_path / Path(name).name

@@ -52,7 +52,7 @@ def load(postgres, coord_server, tmp_path, monkeypatch):
         return module
 
     yield load
-    for name in ("exports", "orders", "app"):
+    for name in ("exports", "orders", "minimal", "app"):
         sys.modules.pop(name, None)
 
 

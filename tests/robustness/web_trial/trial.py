@@ -40,12 +40,25 @@ LONG_TIMEOUT_SECONDS: Final = 30
 SLACK_SECONDS: Final = 25
 """How much longer than that timeout a request may take: it also waits for a thread, or for a new worker."""
 SHORT_SESSIONS: Final = {"tickTime": "500", "maxSessionTimeout": "4000"}
-SLOW_MAIL: Final = Edit(
+NUMBERED_REPORTS: Final = Edit(
     "shop/leader.py",
-    "  # call your mail server here",
-    "\n    threading.Event().wait(1)\n    for _ in range(3):\n        zk.exists('/shop')",
+    '    print("sending the next report")  # one piece of work goes here\n',
+    """\
+    from shop.models import Order
+
+    zk.ensure_path("/shop/last_report")
+    data, _ = zk.get("/shop/last_report")
+    number = int(data or 0) + 1
+    print(f"mailing report {number}: {Order.objects.filter(paid=True).count()} paid orders", flush=True)
+    threading.Event().wait(1)
+    for _ in range(3):
+        zk.exists("/shop")
+    with term.transaction() as transaction:
+        transaction.set("/shop/last_report", str(number))
+""",
 )
-"""Makes it likely that a leader is stopped in the middle of a piece of work, before further calls."""
+"""Gives the Django leader a piece of work whose repetition the trial can detect. The pause makes it likely
+that a leader is stopped in the middle of that piece, before further calls."""
 
 Round = Callable[[Rounds], None]
 
@@ -77,7 +90,7 @@ def run_trial(
     if not with_faults:
         edits = (*edits, *application.without_fencing)
     if application is DJANGO:
-        edits = (*edits, SLOW_MAIL)
+        edits = (*edits, NUMBERED_REPORTS)
     timeout = TIMEOUT_SECONDS if with_faults else long_timeout
     count = 0
     with _deployment(

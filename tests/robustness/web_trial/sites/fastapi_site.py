@@ -2,14 +2,12 @@
 
 import exports
 import leader
-import minimal
 from fastapi.responses import StreamingResponse
 
 from tests.robustness.web_trial.sites import instruments
 
 shop = exports.app
 shop.router.lifespan_context = leader.app_lifespan
-shop.post("/orders/{order}/refund")(minimal.refund)
 
 
 @shop.get("/careless/{report}")

@@ -30,7 +30,7 @@ LAST_JOB: Final = "/reports/last"
 
 PROGRAMS: Final = {
     block.caption: block.text
-    for block in blocks((ROOT / "docs" / "howto" / "service.md").read_text(encoding="utf-8"))
+    for block in blocks((ROOT / "docs" / "howto" / "shutdown.md").read_text(encoding="utf-8"))
     if block.caption.endswith(".py")
 }
 WORK_LINE: Final = re.compile(r"print\(.*# the work goes here")

@@ -20,7 +20,7 @@ from coord.blocking import Client, connect
 from coord.bridge.portal import Portal, as_default
 from coord.bridge.thread_side import wrap_context_manager
 from coord.testing import EmbeddedServer, embedded_server
-from tests.repository.docs.documents import blocks
+from tests.integration.bridge.leader_programs import LEADERS
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -463,13 +463,14 @@ with connect(HOSTS, timeout=60) as zk:
 
 # -- leaders --------------------------------------------------------------------------------------------
 
-LEADERS = {
-    block.caption: block.text
-    for block in blocks((ROOT / "docs" / "howto" / "shutdown.md").read_text(encoding="utf-8"))
-    if block.caption.endswith(".py") and "/service/main" in block.text
-}
-"""the programs of the documentation"""
-assert len(LEADERS) == 3, "expected one program each for threads, asyncio and trio"
+
+@pytest.mark.parametrize("flavor", ["asyncio", "trio"])
+def test_the_leaders_use_the_signal_handlers_of_the_manual(flavor: str) -> None:
+    page = (ROOT / "docs" / "howto" / "shutdown.md").read_text(encoding="utf-8")
+    (row,) = re.findall(rf"^\| {flavor} \| (.+) \|$", page, re.MULTILINE)
+    statements = re.findall(r"`(.+?)`", row)
+    assert statements
+    assert [statement for statement in statements if statement not in LEADERS[flavor]] == []
 
 
 @pytest.mark.parametrize("program", LEADERS.values(), ids=LEADERS)

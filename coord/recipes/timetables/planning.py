@@ -39,6 +39,10 @@ REFRESH_SECONDS: Final = FORGOTTEN_SECONDS // 2
 LONGEST_PAUSE_MS: Final = 600_000
 """The maximum backoff between two attempts."""
 
+_NO_WORKER: Final = "no worker was available"
+_OTHER_SCHEDULE: Final = "another schedule was in use"
+_OVERRUN: Final = "the previous run was still in progress"
+
 
 class Job(NamedTuple):
     """One worker's definition of a job. `Timetable.add` describes the options."""
@@ -140,10 +144,12 @@ def _plan_scheduled_run(state: JobState, job: Job, cursor: Cursor, now_ms: int) 
     now = now_ms // 1000
     for until, keep, reason in _periods(state, job, cursor.evaluated_s, now):
         first = job.schedule.after(cursor.evaluated_s)
+        # If there is one time more than the period keeps, that oldest one ends the skipped range.
         due_times = latest_due_times(job.schedule, cursor.evaluated_s, until, keep + 1)
-        kept = due_times[len(due_times) > keep :]  # the extra, oldest time ends the skipped range
+        has_skipped_times = len(due_times) > keep
+        kept = due_times[1:] if has_skipped_times else due_times
         cursor = cursor._replace(evaluated_s=until, backlog=(*cursor.backlog, *kept))
-        while len(due_times) > keep and first <= due_times[0]:
+        while has_skipped_times and first <= due_times[0]:
             if not _is_done_elsewhere(state, first):
                 return _skip(_with_cursor(state, job, cursor), first, due_times[0], reason, now_ms)
             first = job.schedule.after(first)
@@ -167,35 +173,74 @@ def _since(job: Job, now: int) -> int:
     return now if job.since is None else min(job.since, now)
 
 
-def _periods(state: JobState, job: Job, begin: int, now: int) -> Iterator[tuple[int, int, str]]:
-    """Divide the time from `begin` to `now` into periods: those in which another schedule was in use, and
-    then those before, during and after the last run.
+class _Period(NamedTuple):
+    """A span of time that begins where the previous one ends."""
 
-    Yields the end of each period, how many of its latest scheduled times run, and why the others do not.
+    until: int
+    keep: int
+    """How many of its latest scheduled times run."""
+    reason: str
+    """Why the others are skipped."""
+
+
+def _periods(state: JobState, job: Job, begin: int, now: int) -> Iterator[_Period]:
+    """Divide the time from `begin` to `now` into periods: those around the use of another schedule, and then
+    those before, during and after the last run. The examples describe a job that is due every hour.
+
     The result must not depend on how often workers have checked the job since the last run.
     """
-    missed = "no worker was available"
     last = state.last
-    has_waited = last is not None and last.ended_ms // 1000 >= now - job.late  # perhaps only for that run
-    replaced = [] if has_waited else replaced_periods(state, job.schedule.text, job.started_s - job.late)
+    # Right after a run, this worker may have been waiting only for that run, and was not replaced.
+    has_run_just_ended = last is not None and last.ended_ms // 1000 >= now - job.late
+    started = job.started_s - job.late
+    replaced = [] if has_run_just_ended else replaced_periods(state, job.schedule.text, started)
     for since, until in replaced:
         if begin < since:
+            # No worker ran from 8:30 until another schedule was deployed at 11:30. The times from 9:00 to
+            # 11:00 are missed, but all later times of this schedule count toward `job.missed` first.
             later = latest_due_times(job.schedule, since, now, job.missed)
-            yield (begin := since), job.missed - len(later), missed
+            yield _Period(since, keep=job.missed - len(later), reason=_NO_WORKER)
+            begin = since
         if begin < until:
-            yield (begin := until), 0, "another schedule was in use"
-    if last is not None and 0 < (end := last.ended_ms // 1000) <= now:
-        was_retried = last.failures > (last.outcome == FAILED)  # failed attempts count as part of the run
-        if begin < (began := last.began_ms // 1000) and not was_retried:
-            # The run had to wait, usually for the session of a dead worker to expire.
-            recent = latest_due_times(job.schedule, max(begin, began - job.late), began, BACKLOG_MAX)
-            yield (begin := began), max(len(recent), job.overrun, job.missed), missed
-        if begin < end:
-            yield (begin := end), job.overrun, "the previous run was still in progress"
+            # The other schedule ran the job from 11:30 until a rollback at 13:30, so 12:00 and 13:00 are
+            # not repeated.
+            yield _Period(until, keep=0, reason=_OTHER_SCHEDULE)
+            begin = until
+    if last is not None and 0 < last.ended_ms // 1000 <= now:
+        for period in _periods_of_last_run(job, last, begin):
+            yield period
+            begin = period.until
     if begin < now:  # the clock may have been set back
-        is_short = job.schedule.after(begin) >= now - job.late
-        is_due = not is_short and job.schedule.after(now - job.late) <= now
-        yield now, BACKLOG_MAX if is_short else max(job.missed, is_due), missed
+        yield _period_until_now(job, begin, now)
+
+
+def _periods_of_last_run(job: Job, last: RunRecord, begin: int) -> Iterator[_Period]:
+    """Yield the periods before and during the `last` run, as far as they lie after `begin`."""
+    began = last.began_ms // 1000
+    ended = last.ended_ms // 1000
+    earlier_failures = last.failures - 1 if last.outcome == FAILED else last.failures
+    was_retried = earlier_failures > 0  # the failed attempts count as part of the run
+    if begin < began and not was_retried:
+        # The run for 9:00 could begin only at 11:00:20, usually because its first worker had died. The time
+        # 11:00 was merely late then, so it runs. So does 10:00, if `job.overrun` or `job.missed` is 2.
+        recent = latest_due_times(job.schedule, max(begin, began - job.late), began, BACKLOG_MAX)
+        yield _Period(began, keep=max(len(recent), job.overrun, job.missed), reason=_NO_WORKER)
+        begin = began
+    if begin < ended:
+        # The run for 9:00 lasted until 11:30. With `job.overrun` of 1, 11:00 runs and 10:00 is skipped.
+        yield _Period(ended, keep=job.overrun, reason=_OVERRUN)
+
+
+def _period_until_now(job: Job, begin: int, now: int) -> _Period:
+    """Return the period in which the job has been idle."""
+    is_short = job.schedule.after(begin) >= now - job.late
+    if is_short:
+        # At 9:00:20, the first time that has not been evaluated is 9:00. It is late, but not missed.
+        return _Period(now, keep=BACKLOG_MAX, reason=_NO_WORKER)
+    # No worker ran from 8:30 until 11:00:20. The latest `job.missed` times run, and 11:00 runs even if
+    # that option is 0, because it is only late.
+    is_due = job.schedule.after(now - job.late) <= now
+    return _Period(now, keep=max(job.missed, 1) if is_due else job.missed, reason=_NO_WORKER)
 
 
 def _skip(state: JobState, first: int, last: int, reason: str, now_ms: int) -> Step:

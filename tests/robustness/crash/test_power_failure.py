@@ -63,18 +63,19 @@ async def test_power_failures_lose_only_ephemeral_state(tmp_path, monkeypatch, c
     monkeypatch.setattr(writer, "TRAILER_SECONDS", 3600)  # a busy machine must not shorten the tails
     monkeypatch.setattr(writer, "DEFERRED_SYNC_SECONDS", 3600)
     chance, told, directory = random.Random(seed), Acknowledged(), tmp_path / "first"
+    contents = random.Random(chance.random())  # how many of these numbers are drawn depends on the timing
     directory.mkdir()
     failures, lost_tokens = 0, set()
     while failures < FAILURES or not lost_tokens or "discarding an unsynced write" not in caplog.text:
         failures += 1
         assert failures < 10 * FAILURES, "no failure has torn the log, or none has lost a grant"
         countdown = chance.randint(1, 30) if chance.random() < 0.2 else math.inf  # during the recovery
-        with PowerFailure(directory, tmp_path / str(failures), chance, countdown) as power:
+        with PowerFailure(directory, tmp_path / str(failures), contents, countdown) as power:
             async with running(local_config(directory)) as server:
                 check_persistent(server, told)
                 lost_tokens |= {token for token in told.tokens if token > server.replica.machine.zxid}
                 power.countdown = chance.randint(1, 40)
-                await work(server, power, chance, told)
+                await work(server, power, contents, told)
         (directory,) = power.images
         if chance.random() < 0.3:  # as a tmp cleaner may
             (directory / "coord/epochs").unlink(missing_ok=True)

@@ -10,7 +10,7 @@ A seed chooses the `faults`. Members are killed, paused, restarted or partitione
 Disks hang, slow down, fill up or are wiped. The network slows down. Name lookups fail or hang. The ensemble
 is reconfigured, also during other faults. After each fault everything is healed, and the ensemble must serve
 again within seconds. Clients read and write throughout (`workload`), and their history is checked at the end.
-Timing depends on the machine, so a seed repeats the faults but not the history.
+Timing depends on the machine, so a seed repeats the kinds of faults, but not their victims or the history.
 
 The report gives the longest time without an acknowledged write for each kind of fault, and the failover times
 after the leader was killed, paused or shut down. If a guarantee was violated, the exit status is 1 and the
@@ -87,6 +87,7 @@ class Nemesis:
         self._timeout = serves_again_seconds
         self._seed = seed
         self._random = random.Random(seed)
+        self._order = random.Random(f"order {seed}")  # the draws from `_random` depend on the timing
         self._report = report
         kinds = {kind: weight for kind, (_, weight) in KINDS.items() if not (tls and kind in NETWORK_FAULTS)}
         self._kinds = list(only) or [kind for kind, weight in kinds.items() for _ in range(weight)]
@@ -136,7 +137,7 @@ class Nemesis:
     def _draw(self) -> str:
         """Choose the next fault. All kinds occur in each round, in a new order."""
         if not self._next:
-            self._next = self._random.sample(self._kinds, len(self._kinds))
+            self._next = self._order.sample(self._kinds, len(self._kinds))
         return self._next.pop()
 
     async def _inject(self, kind: str, faults: Faults, changes: Reconfigurations) -> None:

@@ -8,7 +8,7 @@ Synopsis::
     python -m tests.robustness.recipe_soak --ensemble zookeeper  # Apache ZooKeeper, from Debian's package
     python -m tests.robustness.recipe_soak --end-with-process always
 
-The same seed gives the same choice of faults, but not the same history.
+The faults depend on the timing as well as on the seed, so keep the whole output of a failed run.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ Synopsis::
     python -m tests.robustness.scheduler_soak --seconds 600 --seed 7
     python -m tests.robustness.scheduler_soak --seconds 60 --only beat --action restart
 
-The same seed gives the same choice of faults, but not the same history.
+The faults depend on the timing as well as on the seed, so keep the whole output of a failed run.
 """
 
 from __future__ import annotations

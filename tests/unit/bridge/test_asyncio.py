@@ -366,9 +366,10 @@ def test_a_cancelled_wait_leaves_nothing_behind(world: World) -> None:
 @pytest.mark.slow
 def test_a_cancellation_at_any_moment_leaves_nothing_behind(world: World) -> None:
     async def body(world: World, zk: Client) -> None:
-        lock, chance, inside = Lock(zk, "/lock"), Random(7), []
+        lock, inside = Lock(zk, "/lock"), []
+        holds, cancellations = Random(7), Random(8)  # the holders draw in an order that varies
 
-        async def moments() -> None:
+        async def moments(chance: Random) -> None:
             for _ in range(chance.randrange(60)):
                 await asyncio.sleep(0)
 
@@ -377,15 +378,15 @@ def test_a_cancellation_at_any_moment_leaves_nothing_behind(world: World) -> Non
                 inside.append(grant)
                 assert len(inside) == 1
                 try:
-                    await moments()
+                    await moments(holds)
                 finally:
                     inside.pop()
 
         for _ in range(20):
             tasks = [asyncio.create_task(hold()) for _ in range(8)]
             for _ in range(6):
-                await moments()
-                chance.choice(tasks).cancel()
+                await moments(cancellations)
+                cancellations.choice(tasks).cancel()
             ends = await asyncio.gather(*tasks, return_exceptions=True)
             assert all(end is None or isinstance(end, asyncio.CancelledError) for end in ends)
         await zk.janitor.idle()

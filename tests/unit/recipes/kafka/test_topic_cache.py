@@ -113,13 +113,14 @@ async def test_the_latest_view_equals_a_complete_read(
 ) -> None:
     monkeypatch.setattr(watching, "EVENTS_MAX", 4 if seed % 2 else 1000)
     rng = random.Random(seed)
+    pauses = random.Random(rng.random())  # the watcher must not draw from the numbers of the changes
     received: list[tuple[TopicsView, TopicsView]] = []
 
     async def follow(zk: Client) -> None:
         async with Topics(zk).watch() as views:
             async for view in views:
                 received.append((view, copy.deepcopy(view)))
-                await trio.sleep(rng.choice([0, 0, 0.1]))
+                await trio.sleep(pauses.choice([0, 0, 0.1]))
 
     async with open_world(1) as world, trio.open_nursery() as nursery:
         nursery.start_soon(follow, world.members[0].zk)

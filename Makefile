@@ -8,7 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo quick test test-slow test-all verify test-console test-java test-docs test-helm test-nightly test-zookeeper matrix nightly coverage \
 	test-interpreter test-oldest test-oldest-torch \
-	lint format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
+	lint lint-code format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
 	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
 .DEFAULT_GOAL := help
 
@@ -76,7 +76,7 @@ $(VENV)/.compiled: $(VENV)/.ready
 	@touch $@
 
 test: $(VENV)/.ready  ## lint, types, the fast tests, and a smoke test of each main job (4 minutes for the tests, on two cores of a 2.0 GHz Xeon with pyenv's Python)
-	@$(MAKE) --no-print-directory --jobs 2 lint $(VENV)/.compiled
+	@$(MAKE) --no-print-directory --jobs 2 lint-code $(VENV)/.compiled
 	$(PYTEST) -m "not ($(SLOW) or $(SPECIAL))"
 
 test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (20 minutes on the same cores, with Debian's Python)
@@ -224,11 +224,14 @@ screenshots: $(VENV)/.ready  ## regenerate the terminal screenshots in docs/imag
 	$(BIN)/python -m docs.screenshots.top
 	$(BIN)/python -m docs.screenshots.demo
 
-lint: $(VENV)/.ready  ## ruff (lint and format) on everything, mypy --strict on the source, and the structural rules
+lint: lint-code  ## ruff (lint and format) on everything, mypy --strict on the source, and the structural rules
+	$(BIN)/python -m pytest --quiet tests/repository/test_tidy.py
+
+# `make test` checks the structural rules in its parallel run, so that no core is idle meanwhile.
+lint-code: $(VENV)/.ready
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
-	$(BIN)/python -m pytest --quiet tests/repository/test_tidy.py
 
 format: $(VENV)/.ready  ## let ruff reformat and sort imports
 	$(BIN)/ruff check --fix .

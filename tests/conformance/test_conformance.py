@@ -22,7 +22,7 @@ import recipes
 from coord.bridge import proxied_classes
 from coord.internal.proxy_markers import internal_members_of
 from coord.recipes.base.attempts import contention_of
-from tests.conformance import adapters
+from tests.conformance import adapters, cleanup
 from tests.conformance.checks import BRIDGED, Rule
 from tests.conformance.flavors import FLAVORS
 from tests.conformance.scene import Scene, open_world
@@ -41,6 +41,10 @@ def world():
 RULES_WITH_OWN_SERVER = (Rule.REPLACEMENT, Rule.REFUSAL, Rule.RESTART_COST)
 """A restart of the shared server would replay the writes of all earlier checks."""
 
+CHECKS_OF_EACH_REQUEST = (cleanup.a_crash_leaves_nothing_behind, cleanup.a_cancellation_leaves_nothing_behind)
+ADAPTERS_WITH_MANY_REQUESTS = (adapters.CyclicBarrier, adapters.CyclicBarrierWait, adapters.PartitionLeader)
+"""Each of those checks needs about a second for each of these adapters."""
+
 
 def _all_cases():
     """asyncio and threads forward to trio, so ``make test`` runs only their first case of each cell, and
@@ -53,7 +57,8 @@ def _all_cases():
                     marks = [pytest.mark.nightly]
                 else:
                     is_extra = adapter.recipe in checked or rule in RULES_WITH_OWN_SERVER
-                    marks = [pytest.mark.slow] * (flavor in BRIDGED and is_extra)
+                    is_long = check.run in CHECKS_OF_EACH_REQUEST and adapter in ADAPTERS_WITH_MANY_REQUESTS
+                    marks = [pytest.mark.slow] if is_long or (flavor in BRIDGED and is_extra) else []
                     checked.add(adapter.recipe)
                 name = f"{rule.name.lower()}-{check.run.__name__}-{adapter.__name__}-{flavor}"
                 yield pytest.param(check, adapter, flavor, id=name, marks=marks)

@@ -17,8 +17,6 @@ import pytest
 
 import coord
 
-pytestmark = pytest.mark.slow  # `make lint` also runs this file, in a single process
-
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("coord", "recipes", "demos", "pytest_coord", "benchmarks")
 LINES_MAX = 700

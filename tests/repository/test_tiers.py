@@ -92,9 +92,14 @@ def run_pytest(directory, tests, *options, zookeeper=""):
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [[], ["--numprocesses=1"]], ids=["alone", "xdist"])
 def test_only_unmarked_tests_that_compute_are_reported_and_the_run_passes(options, tmp_path):
-    output = run_pytest(tmp_path, TESTS, *options)
+    output = run_pytest(tmp_path, TESTS, "--durations=1", *options)
     reported = {line.rpartition("::")[2] for line in output.splitlines() if "s of CPU time" in line}
     assert reported == {"test_computing", "test_with_a_busy_child"}
+
+
+@pytest.mark.slow
+def test_a_run_without_durations_ends_with_its_result(tmp_path):
+    assert "s of CPU time" not in run_pytest(tmp_path, TESTS)
 
 
 @pytest.mark.slow

@@ -1,8 +1,9 @@
 """Keeps ``make test`` quick: samples large tables of cases, and reports the tests that have outgrown it.
 
-A test that needs a tenth of a second or more should have the marker ``slow``. The report begins well above
-that and never fails a run, because machines differ. It uses CPU time, which other load hardly changes. The
-time of a forked server is not included, because that is not a child of the test's process.
+A test that needs a tenth of a second or more should have the marker ``slow``. The report, which only a run
+with ``--durations`` prints, begins well above that and never fails a run, because machines differ. It uses
+CPU time, which other load hardly changes. The time of a forked server is not included, because that is not a
+child of the test's process.
 """
 
 from __future__ import annotations
@@ -65,6 +66,8 @@ class TierReport:
             self._seconds[report.nodeid] += report.cpu_seconds
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        if terminalreporter.config.getoption("durations") is None:
+            return
         costly = {name: cost for name, cost in self._seconds.most_common() if cost >= self._reported_seconds}
         if costly:
             terminalreporter.section("tests that may need the marker `slow`")

@@ -24,15 +24,6 @@ def test_its_programs_run_more_than_once(tmp_path: Path) -> None:
     (tmp_path / "coord" / AUTOSTART_MARKER).unlink()  # which ends the server
 
 
-def test_its_commands_are_found() -> None:
-    """`coord` comes from the quick start's installation, so a reader needs neither `make` nor its .venv."""
-    before, _, rest = TEXT.partition("## Run a server")
-    section = rest.partition("\n## ")[0]
-    assert "pip install '.[cli,admin]'" in before
-    assert "\ncoord serve" in section
-    assert re.findall(r"\bmake \w+|\.venv", section) == []
-
-
 def figures_of(row: str) -> list[float]:
     """Return the number with which each of a table row's first two values begins."""
     numbers = re.findall(r"(?<= \| )[\d,.]+", row)

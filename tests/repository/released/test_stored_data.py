@@ -69,7 +69,11 @@ def own_samples(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return unpack(RECORDS / f"{request.param}.tar.xz", tmp_path)
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+MIDDLE_RELEASES = [pytest.param(release, marks=pytest.mark.slow) for release in RELEASES[1:-1]]
+"""Each release needs a server, so ``make test`` opens only the samples of the oldest and the newest."""
+
+
+@pytest.fixture(scope="module", params=[RELEASES[0], *MIDDLE_RELEASES, RELEASES[-1]])
 def release(request: pytest.FixtureRequest) -> str:
     return request.param
 

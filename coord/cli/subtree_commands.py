@@ -21,6 +21,7 @@ from coord.cli.output_file import OWNER_ONLY, is_standard_output, output_file
 from coord.cli.user_state import import_secret
 from coord.internal.formatting import format_size
 from coord.tools.command_io import Output
+from coord.tools.formats import counted
 from coord.tools.results import Message, Note, long_json
 from coord.tools.server_queries import count_watches
 from coord.tools.subtrees.export_format import FORMATS, Format, Writer
@@ -177,9 +178,7 @@ class TreeNode:
         parts = [format_size(self.own_bytes)]
         if self.znodes > 1:
             below = self.znodes - 1
-            parts.append(
-                f"below: {below} znode{'s'[: below > 1]}, {format_size(self.bytes - self.own_bytes)}"
-            )
+            parts.append(f"below: {counted(below, 'znode')}, {format_size(self.bytes - self.own_bytes)}")
         if self.owner:
             parts.append(f"ephemeral of {in_hex(self.owner)}")
         if self.watches:

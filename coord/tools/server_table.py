@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+from coord.tools.formats import counted
 from coord.tools.results import long_json
 from coord.wire.records import in_hex
 from coord.wire.server_status import UNREACHABLE, WAITING, ServerStatus, mode_label
@@ -137,7 +138,7 @@ class Overview:
         """Return a summary such as ``3 servers, 1 unreachable; leader: host1:2181``."""
         leaders = [sample.server for sample, _ in self.pairs if sample.status.mode == "leader"]
         modes = [sample.status.mode for sample, _ in self.pairs]
-        text = f"{len(modes)} server{'s'[: len(modes) != 1]}"
+        text = counted(len(modes), "server")
         for mode in (UNREACHABLE, WAITING):
             if mode in modes:
                 text += f", {modes.count(mode)} {mode_label(mode)}"
@@ -168,7 +169,7 @@ def ensemble_summary(statuses: Iterable[ServerStatus]) -> str:
         return ""
     voters = next((status.voters for status in reported if status.voters), None)
     spare = next((status.spare_voters for status in reported if status.spare_voters is not None), None)
-    parts = [] if voters is None else [f"{voters} voter{'s'[: voters != 1]}"]
+    parts = [] if voters is None else [counted(voters, "voter")]
     if voters is not None and spare is not None:
         failures = "failure" if spare == 1 else "failures"
         parts[0] += f", tolerates {spare} {failures}"

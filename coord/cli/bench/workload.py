@@ -16,6 +16,7 @@ from struct import Struct
 from typing import Final, NamedTuple, Protocol
 
 from coord import ACL, OPEN_ACL
+from coord.tools.formats import counted
 from coord.tools.results import Note
 from coord.wire.records import CreateRequest, Op, PathWatchRequest, SetDataRequest
 
@@ -81,8 +82,8 @@ class Plan:
         writes = [operation for operation in self.operations if operation in WRITE_OPERATIONS]
         each = " each" if len(writes) > 1 else ""
         more = f"then {', '.join(writes)}: {extent}{warm_up}{each}" if writes else "then only reads"
-        clients = f"{self.clients} client{'s'[: self.clients > 1]}"
-        requests = f"{self.outstanding} request{'s'[: self.outstanding > 1]}"
+        clients = counted(self.clients, "client")
+        requests = counted(self.outstanding, "request")
         setup = f"{servers}: {clients}, {requests} in flight each{loop}"
         return Note(f"{setup}\nwrites below {root}, deleted at the end:\n  {keys}, {more}")
 

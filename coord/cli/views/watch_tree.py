@@ -13,6 +13,7 @@ from coord import Client, Resynced
 from coord.cli.views.screen import Screen
 from coord.cli.views.watch import data_preview
 from coord.recipes import Added, Cache, CachedTree, Removed, Updated
+from coord.tools.formats import counted
 from coord.wire.records import in_hex
 
 HIGHLIGHT_SECONDS = 3.0
@@ -63,7 +64,7 @@ async def live_tree(zk: Client, path: str, *, with_data: bool = False) -> int:
 def render_tree(tree: CachedTree, highlighted: set[str], height: int, *, with_data: bool) -> RenderableType:
     """Render as many znodes as fit into `height` lines, and highlight the paths in `highlighted`."""
     lines = max(1, height - MARGIN_LINES)
-    head = f"{tree.path}: {len(tree)} znode{'s'[: len(tree) != 1]}"
+    head = f"{tree.path}: {counted(len(tree), 'znode')}"
     if tree.stale:
         head += "  (may be out of date)"
     shown: list[Text] = []

@@ -96,7 +96,7 @@ class Grant:
         self._give_up_reason = ""
         self._has_failed = False  # an exception or a cancellation has ended the block or the function
         self._hold_limit: HoldLimit | None = None
-        self._on_loss: Callable[[], None] | None = None  # is called after the loss was logged
+        self._on_loss: Callable[[], None] | None = None
         self.stop_request: Final = StopRequest()
         self.unbound = False
         """Whether a thread acquired the grant outside a ``with`` block, so another thread may release it."""
@@ -253,6 +253,15 @@ class Grant:
         if not self.lost or self._give_up_reason or self._guard.reason == SHUTDOWN:
             return ""
         return self._guard.reason
+
+    def _set_loss_callback(self, callback: Callable[[], None] | None) -> None:
+        """Set the one function that is called after a loss has been logged, or remove it with None."""
+        assert callback is None or self._on_loss is None, "the grant already has a loss callback"
+        self._on_loss = callback
+
+    @property
+    def _has_exceeded_hold_limit(self) -> bool:
+        return self._hold_limit is not None and self._hold_limit.is_exceeded
 
     def _log_loss(self) -> None:
         if reason := self._loss_reason:

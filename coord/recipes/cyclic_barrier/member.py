@@ -52,7 +52,7 @@ class BarrierMember(Grant):
         super().__init__(client, own_znode, guard, error, what)
         self.index: Final = group.index
         """This member's number, from 0 to ``count - 1``. No other member of the group has it."""
-        self._on_loss = lambda: self._report_loss(guard.reason)
+        self._set_loss_callback(lambda: self._report_loss(guard.reason))
         group.call_when_broken(self._cancel_block)
 
     @property

@@ -131,10 +131,6 @@ class ReplicaProgress:
         self._proposal: IsrProposal | None = None  # the write that is in progress
         self._admit_stored_isr()
 
-    @property
-    def maximal_isr(self) -> set[int]:
-        return {self._leader, *(follower.id for follower in self._members())}
-
     # -- the four rules -----------------------------------------------------------------------------
 
     def _replicated_length(self, now: float) -> int:

@@ -67,11 +67,11 @@ class RunningCalls:
         call = _Call(item)
         calls = self._by_entry.setdefault(key, [])
         calls.append(call)
-        item._grant._on_loss = partial(self._send_loss.send_nowait, call)
+        item._grant._set_loss_callback(partial(self._send_loss.send_nowait, call))
         try:
             yield
         finally:
-            item._grant._on_loss = None
+            item._grant._set_loss_callback(None)
             calls.remove(call)
             if not calls:
                 del self._by_entry[key]
@@ -83,8 +83,7 @@ class RunningCalls:
                 nursery.start_soon(self._report_if_hung, call)
 
     async def _report_if_hung(self, call: _Call) -> None:
-        limit = call.item._grant._hold_limit
-        await trio.sleep(HANG_SECONDS if limit is not None and limit.is_exceeded else OTHER_HANG_SECONDS)
+        await trio.sleep(HANG_SECONDS if call.item._grant._has_exceeded_hold_limit else OTHER_HANG_SECONDS)
         if call in self._by_entry.get((call.item.name, call.item._claim.identity), ()):
             call.hangs = True
             self._report_items()

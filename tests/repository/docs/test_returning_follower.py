@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from coord.recipes.kafka.replica_progress import ReplicaProgress
 from demos.replicated_log import Log, Record
+from tests.unit.recipes.kafka.test_replica_progress import maximal_isr
 
 WRITES_PER_SECOND = 100
 RESTART_SECONDS = 14
@@ -20,7 +21,7 @@ def return_of_follower(directory, copies_per_second):
     now = RESTART_SECONDS
     progress.advance(now)
     longest = 0
-    while now < 120 and 2 not in progress.maximal_isr:
+    while now < 120 and 2 not in maximal_isr(progress):
         progress.report_follower(2, len(follower.records), broker_epoch=2, leader_epoch=0, now=now)
         progress.advance(now)
         update = leader.update_for(follower.position)
@@ -31,7 +32,7 @@ def return_of_follower(directory, copies_per_second):
             progress.report_length(len(leader.records))
             progress.advance(now)
             longest = max(longest, (len(leader.records) - progress.high_watermark) / WRITES_PER_SECOND)
-    return longest, 2 in progress.maximal_isr
+    return longest, 2 in maximal_isr(progress)
 
 
 def test_a_follower_joins_after_a_restart_without_a_long_stall(tmp_path):

@@ -14,6 +14,10 @@ TOKEN = 100
 MAX_LAG = 10
 
 
+def maximal_isr(core):
+    return {core._leader, *(follower.id for follower in core._members())}
+
+
 class Partition:
     """Drives the core as the tracker does, with a manual clock and a stored ISR."""
 
@@ -141,7 +145,7 @@ def test_a_follower_with_a_backlog_delays_no_write_until_it_is_close(absence):
         partition.append(80 + step)
         partition.report(2, min(2 * step, 79 + step))
         delayed.append(80 + step - partition.high_watermark)
-    assert partition.core.maximal_isr == {1, 2}
+    assert maximal_isr(partition.core) == {1, 2}
     assert sum(count > 1 for count in delayed) <= 20
     assert max(delayed) <= 11
 
@@ -196,7 +200,7 @@ def test_a_follower_needs_the_high_watermark_and_counts_before_its_write_begins(
     partition.append(3)
     partition.report(2, 3)
     partition.wait(MAX_LAG - 1)
-    assert (partition.proposal.add, partition.core.maximal_isr) == ({2: 2}, {1, 2, 3})
+    assert (partition.proposal.add, maximal_isr(partition.core)) == ({2: 2}, {1, 2, 3})
     partition.finish()
     assert (partition.proposal.add, partition.high_watermark) == ({3: 3}, 2)
 
@@ -217,7 +221,7 @@ def test_a_refused_follower_backs_off_until_it_restarts():
         partition.finish(isr=(1,))
         partition.wait(seconds - 0.5)
         partition.report(2, 0)
-        assert partition.core.maximal_isr == {1}
+        assert maximal_isr(partition.core) == {1}
         partition.wait(0.5)
         partition.report(2, 0)
     partition.finish(isr=(1,))
@@ -235,9 +239,9 @@ def test_a_removed_follower_needs_the_length_at_its_removal():
     partition.report(3, 0)
     partition.finish()
     partition.report(2, 5)
-    assert (partition.high_watermark, partition.core.maximal_isr) == (0, {1, 3})
+    assert (partition.high_watermark, maximal_isr(partition.core)) == (0, {1, 3})
     partition.report(2, 6)
-    assert partition.core.maximal_isr == {1, 2, 3}
+    assert maximal_isr(partition.core) == {1, 2, 3}
 
 
 def test_a_follower_that_leaves_the_replicas_is_forgotten():
@@ -314,7 +318,7 @@ def test_the_stored_isr_replaces_the_known_one():
     partition = Partition(isr=(1, 2))
     partition.report(3, 0)
     partition.finish(isr=(1, 3))
-    assert (partition.core.maximal_isr, partition.proposal) == ({1, 3}, None)
+    assert (maximal_isr(partition.core), partition.proposal) == ({1, 3}, None)
 
 
 # -- random histories -----------------------------------------------------------------------------------

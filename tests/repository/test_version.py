@@ -21,6 +21,7 @@ FEATURE_LEVELS = {
     "0.6.0": 8,
     "0.7.0": 8,
     "0.8.0": 8,
+    "0.9.0": 8,
 }
 """The highest feature level of each released version."""
 

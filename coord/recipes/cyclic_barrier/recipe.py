@@ -67,8 +67,10 @@ class CyclicBarrier(SharedContextManager[BarrierMember]):
             raise TypeError(f"count must be an integer, got {count!r} (cyclic barrier {path})")
         if not 1 <= index(count) <= COUNT_MAX:
             raise ValueError(f"count must be from 1 to {COUNT_MAX}, got {count} (cyclic barrier {path})")
-        if not isinstance(data, bytes | bytearray | memoryview | str):
-            raise TypeError(f"data must be bytes or str, got {data!r} (cyclic barrier {path})")
+        try:
+            memoryview(bytes_of(data))
+        except TypeError:
+            raise TypeError(f"data must be bytes or str, got {data!r} (cyclic barrier {path})") from None
         super().__init__()
         self._zk = zk
         self.path = stripped_path(path or "/") or "/"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from array import array
 from contextlib import AsyncExitStack, suppress
 
 import pytest
@@ -395,6 +396,7 @@ async def test_data_of_a_wrong_type_is_refused(zk: Client, data: object) -> None
     with pytest.raises(TypeError, match=f"data must be bytes or str, got {data}"):
         CyclicBarrier(zk, "/barrier", 2, data)
     assert CyclicBarrier(zk, "/barrier", 2, bytearray(b"rank 0")).data == b"rank 0"
+    assert bytes(CyclicBarrier(zk, "/barrier", 2, array("B", b"rank 0")).data) == b"rank 0"
 
 
 async def test_another_count_is_refused_only_while_it_has_members(zk: Client, nursery) -> None:

@@ -530,38 +530,23 @@ def test_a_coroutine_does_not_start_after_a_loss_while_its_loop_was_blocked(clus
     assert starts == [False]
 
 
-def queue_three_jobs(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
-    """Return a scheduler with one thread, and a function that says whether its jobs are recorded as done."""
+@pytest.mark.slow
+@pytest.mark.parametrize("shuts_down", [False, True])
+def test_a_scheduler_that_is_cut_off_does_not_accumulate_unrecorded_jobs(
+    cluster: Cluster, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch, shuts_down: bool
+) -> None:
+    """Another scheduler would repeat all of them."""
     monkeypatch.setattr(job_runs, "RECORD_SECONDS", 2 * WAIT_SECONDS)
     scheduler = cluster.scheduler(max_workers=1, timeout=WAIT_SECONDS)
     names = [f"job{number}" for number in range(3)]
     for name in names:
         submit(scheduler.add_job(cluster.work, **IN_2020 | {"id": name}), PAST)
     wait_until(lambda: len(attempts(scheduler)) == len(names))
-    return scheduler, lambda: all(cluster.outcomes(name) == ["done"] for name in names)
-
-
-@pytest.mark.slow
-def test_an_outage_does_not_delay_the_queued_jobs_of_a_shutdown(
-    cluster: Cluster, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    scheduler, are_recorded = queue_three_jobs(cluster, monkeypatch)
     with coord_server.partition():
-        scheduler.shutdown(wait=False)
-        cluster.may_end.set()
-        wait_until(lambda: len(cluster.calls) == 3, "all jobs have run during the outage")
-    wait_until(are_recorded)
-
-
-@pytest.mark.slow
-def test_a_scheduler_that_is_cut_off_does_not_accumulate_unrecorded_jobs(
-    cluster: Cluster, coord_server: ServerHandle, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Another scheduler would repeat all of them."""
-    scheduler, are_recorded = queue_three_jobs(cluster, monkeypatch)
-    with coord_server.partition():
+        if shuts_down:
+            scheduler.shutdown(wait=False)
         cluster.may_end.set()
         wait_until(lambda: any(attempt.result.done() for attempt in attempts(scheduler)))
         time.sleep(0.5)  # the next job would start in this time
         assert len(cluster.calls) == 1
-    wait_until(are_recorded)
+    wait_until(lambda: all(cluster.outcomes(name) == ["done"] for name in names))

@@ -150,7 +150,8 @@ def test_no_epoch_is_accepted_before_a_quorum_has_persisted_the_bootstrap() -> N
     for member in (1, 2):
         cluster.hosts[member].disk_hangs = True
     cluster.start(1, 2, 3)
-    cluster.run(ticks=50)
+    cluster.run(ticks=300)  # several elections
+    assert [host.disk.saved.accepted for host in cluster.hosts.values()] == [0, 0, 0]
     cluster.crash(1, 2, 3)
     for member in (1, 2):
         cluster.hosts[member].disk_hangs = False

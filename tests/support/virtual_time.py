@@ -24,11 +24,16 @@ from tests.support.servers import Flavour, chosen_flavour
 Result = TypeVar("Result")
 
 
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Choose the clock of an async test that does not choose its own runner."""
+def needs_runner(item: pytest.Item) -> bool:
+    """Return whether the test is async, and does not choose its own runner."""
     is_async = iscoroutinefunction(getattr(item, "obj", None))
     has_runner = any("run" in marker.kwargs for marker in item.iter_markers("trio"))
-    if not is_async or has_runner:
+    return is_async and not has_runner
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Choose the clock of an async test that does not choose its own runner."""
+    if not needs_runner(item):
         return
     if chosen_flavour() is Flavour.ZOOKEEPER:
         if "autojump_clock" not in item.fixturenames:

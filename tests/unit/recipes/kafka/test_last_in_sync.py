@@ -32,12 +32,7 @@ STATE = state_path(*ORDERS)
 
 
 async def settle_uncleanly(zk):
-    registry = BrokerRegistry(zk)
-
-    async def control(term):
-        await Topics(zk).settle(term, await registry.brokers(), caught_up=(), unclean=True)
-
-    await registry.run_controller(98, control)
+    await settle(zk, unclean=True)
 
 
 async def run_controller(zk):

@@ -68,7 +68,7 @@ class CyclicBarrier(SharedContextManager[BarrierMember]):
         if not 1 <= index(count) <= COUNT_MAX:
             raise ValueError(f"count must be from 1 to {COUNT_MAX}, got {count} (cyclic barrier {path})")
         try:
-            memoryview(bytes_of(data))
+            memoryview(bytes_of(data))  # accepts any bytes-like object
         except TypeError:
             raise TypeError(f"data must be bytes or str, got {data!r} (cyclic barrier {path})") from None
         super().__init__()

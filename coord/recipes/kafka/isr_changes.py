@@ -77,7 +77,8 @@ class IsrChange:
 
 
 class LeaderGrant(Protocol):
-    """The part of `PartitionGrant` that decides whether a change may still be written, and its size."""
+    """The part of `PartitionGrant` that decides whether a change may still be written. `follower_count`
+    limits how many departures the partition's state can have."""
 
     @property
     def follower_count(self) -> int: ...

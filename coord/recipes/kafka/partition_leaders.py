@@ -141,8 +141,9 @@ class LeaderElector:
         }
         return assigned.union(
             key
-            for key, (state, _, _, _, _, _) in self._cache.states.items()
-            if state is not None and (state.leader in brokers or not brokers.isdisjoint(state.isr))
+            for key, stored in self._cache.states.items()
+            if stored.state is not None
+            if stored.state.leader in brokers or not brokers.isdisjoint(stored.state.isr)
         )
 
     def enqueue(self, keys: Iterable[TopicPartition]) -> None:

@@ -410,8 +410,9 @@ def decide_state(
     any_may_lead = cluster.unclean or cluster.assume_in_sync
     candidates = replicas
     if any_may_lead and not any(broker in live for broker in state.isr):
-        relevant = () if cluster.assume_in_sync else departures  # brokers without data are equally complete
-        candidates = unclean_order(replicas, relevant, cluster.replacements, adding, added_at)
+        if cluster.assume_in_sync:
+            departures = ()  # brokers without data are equally complete
+        candidates = unclean_order(replicas, departures, cluster.replacements, adding, added_at)
     new = after_failure(candidates, state, live, controller_epoch, unclean=any_may_lead)
     if caught_up := [broker for broker in replicas if broker in cluster.caught_up and broker in staying]:
         new = after_return(replicas, new, caught_up, controller_epoch)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -266,6 +267,29 @@ async def test_a_server_whose_files_are_gone(directory: Path) -> None:
             await until(lambda: first not in servers_of(directory))
             await zk.create("/a", b"")
             connect_in(directory / "coord").close()
+
+
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["renamed", "deleted"])
+async def test_a_server_ends_if_its_successor_starts_between_two_checks(directory: Path, is_deleted) -> None:
+    """The paused server never sees its files missing. Its shutdown must leave the successor's data intact."""
+    async with coord.connect(f"local:{directory}") as earlier:
+        await earlier.create("/earlier", b"")
+        (first,) = servers_of(directory)
+        os.kill(first, signal.SIGSTOP)
+        if is_deleted:
+            shutil.rmtree(directory)
+        else:
+            os.rename(directory, f"{directory}-old")
+        async with coord.connect(f"local:{directory}") as zk:
+            await zk.create("/a", b"")
+            (second,) = set(servers_of(directory)) - {first}
+            os.kill(first, signal.SIGCONT)
+            await until(lambda: first not in servers_of(directory))
+            assert servers_of(directory) == [second]
+    kill_servers(directory)
+    async with coord.connect(f"local:{directory}") as zk:
+        assert await zk.exists("/a")
+        assert not await zk.exists("/earlier")
 
 
 async def test_the_socket_is_for_its_owner(directory: Path) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import re
+import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -37,6 +39,20 @@ def test_a_file_is_replaced_only_by_force(ok: Coord, refused: Refused, tmp_path:
 
 def test_its_output_in_json_is_one_object(ok: Coord, tmp_path: Path) -> None:
     assert isinstance(json.loads(ok(f"--json backup {tmp_path}/state")), dict)
+
+
+@pytest.mark.slow
+def test_a_backup_to_standard_output_has_no_status_line(command: list[str]) -> None:
+    backup = subprocess.run([*command, "backup", "/dev/stdout"], capture_output=True, check=True)
+    assert b"znodes as of" not in backup.stdout
+    assert b"znodes as of" in backup.stderr
+
+
+@pytest.mark.slow
+def test_a_discarded_backup_is_silent(command: list[str]) -> None:
+    arguments = [*command, "backup", os.devnull]
+    backup = subprocess.run(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True)
+    assert backup.stderr == b""
 
 
 @pytest.mark.slow

@@ -476,17 +476,3 @@ def test_an_export_to_standard_output_has_no_status_line(app: Coord, command: li
 def test_an_export_to_another_device_prints_its_status(app: Coord, command: list[str]) -> None:
     exported = subprocess.run([*command, "export", "-o", os.devnull, "/app"], capture_output=True, check=True)
     assert exported.stdout.decode() == f"4 znodes exported to {os.devnull}\n"
-
-
-@pytest.mark.slow
-def test_a_backup_to_standard_output_has_no_status_line(command: list[str]) -> None:
-    backup = subprocess.run([*command, "backup", "/dev/stdout"], capture_output=True, check=True)
-    assert b"znodes as of" not in backup.stdout
-    assert b"znodes as of" in backup.stderr
-
-
-@pytest.mark.slow
-def test_a_discarded_backup_is_silent(command: list[str]) -> None:
-    arguments = [*command, "backup", os.devnull]
-    backup = subprocess.run(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True)
-    assert backup.stderr == b""

@@ -8,6 +8,7 @@ snapshot become the first entry of coord's log. The downtime is thus independent
 from __future__ import annotations
 
 import errno
+import glob
 import logging
 import os
 import select
@@ -117,7 +118,8 @@ def processes_with(files: Iterable[Path]) -> dict[int, Path]:
     processes of the same user unless this process runs as root."""
     names = {str(path.resolve()): path for path in files}
     holders: dict[int, Path] = {}
-    for link in Path("/proc").glob("[0-9]*/fd/*"):
+    # Unlike Python 3.11's `Path.glob`, `iglob` skips a process that exits during the search.
+    for link in map(Path, glob.iglob("/proc/[0-9]*/fd/*")):
         with suppress(OSError):
             if (name := os.readlink(link)) in names:
                 holders[int(link.parts[2])] = names[name]

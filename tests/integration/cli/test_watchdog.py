@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import subprocess
 import sys
 from contextlib import suppress
@@ -79,7 +80,7 @@ def test_no_process_can_fork_while_all_are_killed(tmp_path: Path) -> None:
 
     def there() -> list[bytes]:
         found = []
-        for path in Path("/proc").glob("[0-9]*/cmdline"):
+        for path in map(Path, glob.iglob("/proc/[0-9]*/cmdline")):
             with suppress(OSError):
                 found += [path.read_bytes()] if bytes(program) in path.read_bytes() else []
         return found

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from threading import Thread
@@ -12,7 +13,7 @@ from threading import Thread
 import pytest
 
 from coord.config import Config
-from coord.operating.takeover.local_standby import take_over
+from coord.operating.takeover.local_standby import processes_with, take_over
 from coord.operating.takeover.zookeeper_files import read_state
 from coord.server.disk.recovery import recover
 from tests.support.waiting import wait_until
@@ -66,3 +67,21 @@ def test_writes_during_the_standby_are_migrated(
     assert "coord-prepared" not in [path.name for path in tmp_path.iterdir()]
     assert take_over(config) is None
     assert "the data has already been taken over" in caplog.messages
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows the open files of a process")
+def test_a_process_that_exits_during_the_search_is_ignored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log = tmp_path / "log.1"
+    scandir = os.scandir
+
+    def end_the_process_first(path):
+        if os.path.normpath(path) == f"/proc/{other.pid}/fd":
+            other.communicate()
+        return scandir(path)
+
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as other, log.open("w"):
+        monkeypatch.setattr(os, "scandir", end_the_process_first)
+        assert processes_with([log]) == {os.getpid(): log}
+        assert other.returncode == 0

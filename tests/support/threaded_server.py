@@ -23,6 +23,7 @@ from typing import Any, Self, TypeVar
 import trio
 
 import coord
+from coord.bridge.portal import SteadyClock
 from coord.testing import EmbeddedServer, embedded_server
 from tests.support.waiting import WAIT_SECONDS, time_limit
 
@@ -36,7 +37,7 @@ class ThreadedServer:
         self, data_dir: Path | None = None, *, clock: trio.abc.Clock | None = None, **settings: Any
     ) -> None:
         self._settings = {"data_dir": data_dir, **settings}
-        self._clock = clock
+        self._clock = clock or SteadyClock()  # the server may outlive another test's use of freezegun
         self._started: queue.Queue[EmbeddedServer] = queue.Queue()
 
     def __enter__(self) -> Self:

@@ -54,6 +54,7 @@ import trio
 
 import coord
 from coord.__main__ import main as run_coord
+from coord.bridge.portal import Portal, as_default
 from coord.config import Config
 from coord.config.deferred_keys import DeferredValue
 from coord.config.key_parser import read_settings
@@ -187,9 +188,10 @@ def program(block: str) -> str:
 
 
 def run_python(code: str, name: str) -> str:
-    """Runs a program in this process; returns what it prints."""
+    """Run a program in this process, and return what it prints. Its own portal closes the clients that it
+    leaves open, as the exit of a process would."""
     out = io.StringIO()
-    with redirect_stdout(out):
+    with redirect_stdout(out), Portal() as portal, as_default(portal):
         exec(compile(code, name, "exec"), {"__name__": "__main__"})
     return out.getvalue()
 

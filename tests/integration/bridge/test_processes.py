@@ -64,8 +64,9 @@ def server() -> Iterator[EmbeddedServer]:
         yield server
 
 
-@pytest.fixture
+@pytest.fixture(autouse=True)
 def zk(server: EmbeddedServer) -> Iterator[Client]:
+    """A client, which deletes the znodes that a test leaves on the shared server."""
     with connect(server.connect_string, timeout=60) as zk:
         yield zk
         for name in zk.children("/"):

@@ -171,8 +171,7 @@ def ensemble_summary(statuses: Iterable[ServerStatus]) -> str:
     spare = next((status.spare_voters for status in reported if status.spare_voters is not None), None)
     parts = [] if voters is None else [counted(voters, "voter")]
     if voters is not None and spare is not None:
-        failures = "failure" if spare == 1 else "failures"
-        parts[0] += f", tolerates {spare} {failures}"
+        parts[0] += f", tolerates {counted(spare, 'failure')}"
     return "; ".join(parts + [f"ensemble {ensemble}" for ensemble in ids])
 
 

@@ -188,7 +188,7 @@ async def _until_idle_or_replaced(supervisor: Supervisor, directory: Path, idle_
         await trio.sleep(READY_POLL_SECONDS)
     with suppress(OSError):  # This record is a fallback for the file `AUTOSTART_MARKER`, so it may fail.
         mark_local(directory)  # Set the sticky bit while the starting program locks `coord serve` out.
-    own_socket = _socket_status(directory)
+    own_socket = _stat_socket(directory)
     _report_ready()
     start_in_thread(_preload_modules)
     last_used = trio.current_time()
@@ -204,7 +204,7 @@ async def _until_idle_or_replaced(supervisor: Supervisor, directory: Path, idle_
             last_used = now
         if now > last_used + idle_seconds:
             reason = "the server has been idle"
-        elif not (directory / AUTOSTART_MARKER).exists() or not _has_socket(directory, own_socket):
+        elif not (directory / AUTOSTART_MARKER).exists() or not _has_own_socket(directory, own_socket):
             reason = "`coord serve` is replacing this server, or the directory was deleted"
         elif installed_at < _code_installed_at() < time() - UPGRADE_SECONDS:
             reason = "the installed coord has changed; the next client starts the new version"
@@ -215,17 +215,17 @@ async def _until_idle_or_replaced(supervisor: Supervisor, directory: Path, idle_
         return
 
 
-def _socket_status(directory: Path) -> os.stat_result | None:
+def _stat_socket(directory: Path) -> os.stat_result | None:
     try:
         return (directory / SOCKET).stat()
     except OSError:
         return None
 
 
-def _has_socket(directory: Path, own_socket: os.stat_result | None) -> bool:
+def _has_own_socket(directory: Path, own_socket: os.stat_result | None) -> bool:
     """Return whether new clients still reach this server. The socket's name does not prove that, because a
     program can recreate a deleted directory and start another server between two checks."""
-    current = _socket_status(directory)
+    current = _stat_socket(directory)
     return own_socket is not None and current is not None and os.path.samestat(own_socket, current)
 
 

@@ -50,6 +50,7 @@ from tests.repository.released.stored_schedules import write_schedules
 from tests.support.archives import pack
 from tests.support.waiting import WAIT_SECONDS, wait_until
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, until_led, until_view
+from tests.unit.recipes.kafka.test_last_in_sync import fail_in_turn
 from tests.unit.recipes.kafka.test_replica_removals import cleaning, create_orders, move
 
 FIFTY_YEARS = timedelta(days=50 * 365)
@@ -221,6 +222,13 @@ async def replace_disk(hosts: str) -> None:
             await until_led(topics, 4, TopicPartition("payments", 1))
         async with broker(zk, 3, disk_id="new disk"):
             pass
+
+
+async def fail_brokers(hosts: str) -> None:
+    """In the cluster below ``/failed``, the replicas of "orders" leave its ISR in the order 1, 3 and 2."""
+    async with coord.connect(f"{hosts}#/failed") as zk:
+        await zk.ensure_chroot()
+        await fail_in_turn(zk, 1, 3, 2, 4)
 
 
 def write_inventories(directory: Path) -> None:
@@ -457,6 +465,7 @@ def write_samples(archive: Path) -> None:
             trio.run(store_barriers, hosts)
             trio.run(remove_replicas, hosts)
             trio.run(replace_disk, hosts)
+            trio.run(fail_brokers, hosts)
             write_inventories(samples / "brokers")
             recover_topics(hosts, samples / "brokers", "/shop")
             assert run_beat(hosts, ["report"])["sent"] == ["report"]

@@ -30,6 +30,7 @@ RELEASES = (
     "0e95c5fa",
     "078973dc",
     "8b1f3dc6",
+    "922dc947",
 )
 
 NOT_FOR_PROGRAMS = {

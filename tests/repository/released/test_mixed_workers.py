@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "8b1f3dc6ceb2fb73fe2f4ccd7f1d79e9657d41c5"
+RELEASE = "922dc947ff5f8e0dafd786868c1ab8c3872cea73"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

@@ -44,9 +44,20 @@ from tests.support.archives import unpack
 from tests.support.servers import free_ports
 from tests.support.waiting import until, wait_until
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, info, until_led, until_view
+from tests.unit.recipes.kafka.test_last_in_sync import ask_operator, departed, winner
 from tests.unit.recipes.kafka.test_replica_removals import cleaning
 
-RELEASES = ("9dbd3dc9", "4a14853c", "0efe68c6", "88c37f84", "a513bfd2", "0e95c5fa", "078973dc", "8b1f3dc6")
+RELEASES = (
+    "9dbd3dc9",
+    "4a14853c",
+    "0efe68c6",
+    "88c37f84",
+    "a513bfd2",
+    "0e95c5fa",
+    "078973dc",
+    "8b1f3dc6",
+    "922dc947",
+)
 """The releases that have samples, oldest first."""
 
 CONFIG = b"\xff written by the release"
@@ -313,6 +324,17 @@ async def test_a_controller_elects_only_the_broker_that_has_kept_its_disk(own_sa
         async with broker(zk, 3, disk_id="new disk"), broker(zk, 4, disk_id="same disk"), controlled(zk):
             await until_led(topics, 4, kept)
             assert (await topics.state(replaced)).leader == NO_LEADER
+
+
+@pytest.mark.slow
+@since("922dc947")
+async def test_an_unclean_election_prefers_the_replica_that_was_last_in_sync(own_samples: Path) -> None:
+    async with (
+        embedded_server(data_dir=own_samples / "local") as server,
+        coord.connect(f"{server.connect_string}/failed", timeout=40) as zk,
+    ):
+        assert await departed(zk) == [1, 3, 2]
+        assert await winner(zk, ask_operator, 1, 2, 3) == 2
 
 
 @pytest.mark.slow

@@ -208,6 +208,9 @@ PEER_HANDSHAKE_BYTES_MAX = 512
 PEER_INFO_BYTES_MAX = 64 * 1024
 """The largest `PeerInfo`, which a peer sends after it has authenticated. It lists all members."""
 
+MEMBER_LIST_BYTES_MAX = PEER_INFO_BYTES_MAX - 8 * 1024
+"""The largest member list. It leaves room for the other fields of a `PeerInfo`, which grow over time."""
+
 PEER_HANDSHAKE_SECONDS = 3.0
 """How long a peer may take to authenticate."""
 

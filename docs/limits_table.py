@@ -31,6 +31,7 @@ ROWS: tuple[tuple[str, str, Callable[[float], str], str], ...] = (
     ("Operations in a transaction or a `multiRead`", "MULTI_OPERATIONS_MAX", _count, "`BadArguments`"),
     ("Quotas that one transaction changes", "QUOTAS_PER_REQUEST_MAX", _count, "`BadArguments`"),
     ("Lines in a `reconfig` request", "RECONFIG_LINES_MAX", _count, "`BadArguments`"),
+    ("Size of the member list after a `reconfig`", "MEMBER_LIST_BYTES_MAX", _size, "`BadArguments`"),
     ("ACL entries in a request", "ACL_ENTRIES_MAX", _count, "`InvalidACL`"),
     ("Size of the reply to a `multiRead`", "MULTI_READ_REPLY_BYTES_MAX", _size, "`BadArguments`"),
     ("Size of any other reply, such as a list of children", "REPLY_BYTES_MAX", _size, "`BadArguments`"),

@@ -393,6 +393,8 @@ def _ensemble_problems(config: Config) -> Iterator[str]:
     if (config.reader_of or config.my_id) not in members:
         yield f"this server's id, {config.my_id}, is not among the servers {format_ids(members)}"
     yield from config.membership.problems()
+    if config.is_ensemble:
+        yield from Membership(members, config.groups, config.weights).replication_problems()
 
 
 def _read_replica_problems(config: Config) -> Iterator[str]:

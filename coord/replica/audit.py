@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from coord.errors import ErrorCode, ProtocolError
 from coord.internal.logs import one_line
+from coord.state.tree import CONFIG
 from coord.state.writes import Change
 from coord.wire.jute import pack_int
 from coord.wire.log_entry import Identities, Request
@@ -33,6 +34,7 @@ from coord.wire.records import (
     ErrorReply,
     EventType,
     Op,
+    SetDataRequest,
     decode_multi_reply,
     format_perms,
     in_hex,
@@ -51,6 +53,8 @@ _CHANGES: Final = MULTI_WRITE_OPS | {Op.SET_ACL}
 _MODES: Final = frozenset(CreateMode)
 _CREATE_CONTAINER: Final = pack_int(Op.CREATE_CONTAINER)
 _FIRST_ZNODE_EXISTS: Final = pack_multi_header(Op.ERROR, ErrorCode.NODE_EXISTS)
+_SET_CONFIG: Final = SetDataRequest(CONFIG, None, -1).encode()
+"""The only setData that is refused with NO_AUTH before it is logged."""
 _EPHEMERAL_SEQUENTIAL: Final = pack_int(CreateMode.EPHEMERAL_SEQUENTIAL)
 
 
@@ -89,7 +93,7 @@ class Audit:
             op = Op.RAISE_TOKENS
         elif op == Op.ERROR and origin.pipeline.count:  # the error replaced the oldest pending request
             op = origin.pipeline.head_op
-            body = b""
+            body = _SET_CONFIG if op == Op.SET_DATA and err == ErrorCode.NO_AUTH else b""
         try:
             lines = list(_describe_request(op, body, err, reply))
         except ProtocolError:  # the request was malformed, so it changed nothing

@@ -107,7 +107,7 @@ class Machine:
     @property
     def members(self) -> str:
         """The member list in /zookeeper/config; "" while only zoo.cfg lists the members."""
-        return (self.tree.nodes[CONFIG].data or b"").decode()
+        return (self.tree.nodes[CONFIG].data or b"").decode(errors="replace")
 
     @property
     def fingerprint(self) -> int:
@@ -262,9 +262,8 @@ def ensemble_of(secret: bytes) -> str:
 
 def members_in(chunks: Sequence[bytes]) -> str:
     """Return `Machine.members` from a snapshot without restoring it; "" at feature level 1."""
-    return (
-        snapshot_codec.data_of(CONFIG, chunks).decode() if snapshot_codec.feature_level_of(chunks) > 1 else ""
-    )
+    data = snapshot_codec.data_of(CONFIG, chunks) if snapshot_codec.feature_level_of(chunks) > 1 else b""
+    return data.decode(errors="replace")
 
 
 def _create_session(machine: Machine, txn: Txn, body: bytes) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from coord import Client, NoNode, Unimplemented, Watch
+from coord import Client, NoAuth, NoNode, Unimplemented, Watch
 from coord.tools.command_io import Content, Output
 from coord.tools.results import (
     AclResult,
@@ -21,6 +21,7 @@ from coord.tools.results import (
     PathsResult,
     StatResult,
 )
+from coord.tools.server_queries import CONFIG_PATH
 from coord.wire.paths import parent_of
 from coord.wire.records import ACL
 
@@ -87,9 +88,20 @@ async def get(
 async def set_data(
     zk: Client, out: Output, path: str, content: Content, *, version: int = -1, with_stat: bool = False
 ) -> None:
-    stat = await zk.set(path, await content.read(), version=version)
+    try:
+        stat = await zk.set(path, await content.read(), version=version)
+    except NoAuth:
+        explain_refused_set(zk, path)
+        raise
     if with_stat:
         out(StatResult(path, stat))
+
+
+def explain_refused_set(zk: Client, path: str) -> None:
+    """Raise `NoAuth` with the remedy if `path` is the member list, which no ACL makes writable."""
+    if (zk.chroot + path).rstrip("/") == CONFIG_PATH:
+        reason = "no client may write the member list; change it with `coord reconfig`"
+        raise NoAuth(reason, path=path, operation="set") from None
 
 
 async def ls(

@@ -13,7 +13,17 @@ from typing import Any, Final
 
 import click
 
-from coord import BadArguments, Client, CoordError, NoNode, RequestFailed, RolledBack, Stat, Transaction
+from coord import (
+    BadArguments,
+    Client,
+    CoordError,
+    NoAuth,
+    NoNode,
+    RequestFailed,
+    RolledBack,
+    Stat,
+    Transaction,
+)
 from coord.cli.command_line import CONTEXT_SETTINGS, as_bytes, cli, path_argument, version_option
 from coord.cli.job import Job, Needs
 from coord.cli.quoting import Command, UnclosedQuote, split
@@ -61,6 +71,10 @@ async def run_transaction(zk: Client, out: Output, jobs: Sequence[Job]) -> None:
     try:
         results = await transaction.commit()
     except RequestFailed as error:
+        if isinstance(error, NoAuth) and not error.results:
+            for operation in operations:
+                if operation.name == "set":
+                    commands.explain_refused_set(zk, operation.path)
         _report_failure(out, operations, error)
     else:
         for number, (operation, result) in enumerate(zip(operations, results, strict=True), start=1):

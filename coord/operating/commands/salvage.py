@@ -16,13 +16,13 @@ import re
 import secrets
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
 from coord.config import Config
-from coord.config.membership import Membership
+from coord.config.membership import InvalidStoredMembers, Membership
 from coord.errors import CoordError
 from coord.operating.backups.archive_reader import DataNotFound
 from coord.operating.backups.new_ensemble import coord_directories_of, roll_back
@@ -162,7 +162,9 @@ def _with_own_line(config: Config, machine: Machine) -> Config:
     had left the ensemble has no address there, so its settings remain those of a standalone server."""
     coord_dir, coord_log_dir = coord_directories_of(config)
     me = claim_disk(coord_dir, coord_log_dir, None).member
-    listed = {**Membership.from_text(machine.members).members, **saved_membership_in(coord_dir).members}
+    listed = saved_membership_in(coord_dir).members
+    with suppress(InvalidStoredMembers):  # this command is the repair
+        listed = {**Membership.from_znode(machine.members).members, **listed}
     if me is None or me not in listed:
         return config
     return replace(

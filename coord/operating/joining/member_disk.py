@@ -179,6 +179,7 @@ def _is_recovering(coord_dir: Path) -> bool:
 
 PATH: Final = DISK_RECORDS
 _REPLACED: Final = " replaced"
+_RECORD_NAME: Final = re.compile(r"[0-9]{1,3}")
 _READ_ONLY: Final = [ACL(Perms.READ, Id("world", "anyone"))]
 
 
@@ -202,6 +203,12 @@ def free_id(taken: Collection[int], limit: int) -> int:
     return member
 
 
+async def _read_text(zk: Client, path: str) -> str:
+    """Return the text of a record, into which a client may have written any bytes."""
+    data, _ = await zk.get(path)
+    return data.decode(errors="ignore")
+
+
 class DiskRecords:
     """The znodes that assign member ids to disks: ``/zookeeper/disks/3`` contains the disk id of member 3.
 
@@ -222,9 +229,9 @@ class DiskRecords:
         except NodeExists:
             pass
         known = dict[int, str]()
-        for name in filter(str.isdecimal, await zk.children(PATH)):
+        for name in filter(_RECORD_NAME.fullmatch, await zk.children(PATH)):
             with suppress(NoNode):  # an operator has just deleted it
-                known[int(name)] = (await zk.get(f"{PATH}/{name}"))[0].decode()
+                known[int(name)] = await _read_text(zk, f"{PATH}/{name}")
         return cls(zk, known)
 
     def __contains__(self, member: int) -> bool:
@@ -258,7 +265,7 @@ class DiskRecords:
                 await self._zk.create(f"{PATH}/{candidate}", disk.encode(), acl=_READ_ONLY)
                 self._records[candidate] = disk
             except NodeExists:  # Another disk was faster, or this is a retry.
-                self._records[candidate] = (await self._zk.get(f"{PATH}/{candidate}"))[0].decode()
+                self._records[candidate] = await _read_text(self._zk, f"{PATH}/{candidate}")
         return member
 
     async def set_disk(self, member: int, disk: str) -> None:
@@ -268,7 +275,7 @@ class DiskRecords:
 
     async def add_ensemble(self, ensemble: str, *, always_write: bool = False) -> None:
         """Add the id to the list of ensembles that the znode tree has belonged to."""
-        known = (await self._zk.get(PATH))[0].decode().split()
+        known = (await _read_text(self._zk, PATH)).split()
         if always_write or ensemble not in known:
             await self._zk.set(PATH, " ".join(dict.fromkeys([*known, ensemble])).encode())
 

@@ -152,7 +152,7 @@ class Reconciler:
 
     async def _reconcile(self, replica: Replica) -> bool:
         """Make the change that is due, if any. Return whether an operator has removed this member."""
-        membership = Membership.from_text(replica.machine.members)
+        membership = Membership.from_znode(replica.machine.members)
         line = membership.members.get(self._me)
         # An address with a `problem` must not be written, so any existing line then counts as correct.
         is_correct = line is not None and (

@@ -266,4 +266,4 @@ class MemberStartup:
 
 async def read_membership(zk: Client) -> Membership:
     data, stat = await zk.get("/zookeeper/config")
-    return replace(Membership.from_text(data.decode()), version=stat.mzxid)
+    return replace(Membership.from_znode(data.decode(errors="replace")), version=stat.mzxid)

@@ -89,7 +89,7 @@ def has_other_voters(config: Config, machine: Machine, log_directory: Path) -> b
     readable on the disk decides, or zoo.cfg if there is none."""
     if not config.is_ensemble:
         return False
-    membership = Membership.from_text(machine.members) if machine.members else config.membership
+    membership = Membership.from_znode(machine.members) if machine.members else config.membership
     try:
         for _, _, payload in damaged_log.read_valid_records(log_directory, machine.zxid):
             membership = membership_in(Batch.decode(payload)) or membership

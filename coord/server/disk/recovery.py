@@ -27,7 +27,12 @@ from coord.config.membership import Membership
 from coord.internal.logs import fields
 from coord.limits import PEER_TIMEOUT_ZAB_TICKS
 from coord.replica.members.membership import MigrationZxids
-from coord.replica.members.membership_changes import changes_in, configuration_in, configuration_of
+from coord.replica.members.membership_changes import (
+    changes_in,
+    configuration_in,
+    configuration_of,
+    stored_configuration,
+)
 from coord.replica.stats import ServerStats
 from coord.server.disk.disk_owner import (
     claim_disk,
@@ -377,7 +382,7 @@ def _membership_on_disk(machine: Machine, history: list[Batch]) -> Membership | 
     changes = changes_in(history)
     if changes:
         return changes[-1][1]
-    return Membership.from_text(machine.members) if machine.members else None
+    return Membership.from_znode(machine.members) if machine.members else None
 
 
 def _create_peer(
@@ -409,7 +414,7 @@ def _create_peer(
         )
     is_outdated = members is not None and members.disk_is_outdated
     use_disk = machine.members and not is_outdated
-    configuration = configuration_of(Membership.from_text(machine.members) if use_disk else config.membership)
+    configuration = stored_configuration(machine.members) if use_disk else configuration_of(config.membership)
     changes = [] if is_outdated else changes_in(history)
     return Peer(
         config.my_id,

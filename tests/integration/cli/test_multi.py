@@ -168,3 +168,10 @@ def test_a_transaction_leaves_the_commands_their_short_help(ok: Coord) -> None:
     ok("create /helped")
     ok("multi 'set /helped x; check /helped'")
     assert "Usage: coord set" in ok("set -h")
+
+
+@pytest.mark.parametrize("line", ["set /zookeeper/config x", "multi 'set / x; set /zookeeper/config x'"])
+def test_a_write_of_the_member_list_names_reconfig(refused: Refused, line: str) -> None:
+    code, message = refused(line)
+    assert code == 4
+    assert "change it with `coord reconfig`" in message

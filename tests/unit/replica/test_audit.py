@@ -202,3 +202,14 @@ async def test_a_lock_logs_a_failure_only_if_it_is_refused(tmp_path: Path) -> No
     assert text.count("znode_type=container") == 1
     (failure,) = [line for line in text.splitlines() if "result=failure" in line]
     assert "operation=multiOperation" in failure
+
+
+async def test_a_refused_write_of_the_member_list_names_its_znode(tmp_path: Path) -> None:
+    config = Config(client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path, audit_enable=True)
+    async with trio.open_nursery() as serving:
+        server: Server = await serving.start(server_with_hooks(config).run)
+        async with connect(f"127.0.0.1:{server.port}") as zk:
+            with pytest.raises(NoAuth):
+                await zk.set("/zookeeper/config", b"")
+        serving.cancel_scope.cancel()
+    assert "setData\tznode=/zookeeper/config\tresult=failure" in (tmp_path / "audit.log").read_text()

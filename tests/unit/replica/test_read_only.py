@@ -460,3 +460,18 @@ def test_the_four_letter_words_show_read_only_mode() -> None:
     assert respond_to("isro", view) == "rw"
     assert isinstance(view.config, Config)
     assert "read-only" not in respond_to("srvr", view).lower()
+
+
+@pytest.mark.parametrize(
+    ("op", "body", "err"),
+    [(Op.DELETE, DeleteRequest("/a", -1), ErrorCode.NOT_READ_ONLY), (Op.CLOSE_SESSION, None, 0)],
+)
+def test_a_write_or_a_close_behind_a_long_read_is_answered(op, body, err):
+    member = left_alone()
+    bob = reader(member)
+    read = bob.send_body(Op.MULTI_READ, encode_multi([(Op.GET_DATA, PathWatchRequest("/a", False))] * 100))
+    write = bob.send(op, body)
+    assert bob.connection.pipeline.count == 2
+    member.run_iteration()
+    assert [(header.xid, header.err) for header, _ in bob.receive()] == [(read, 0), (write, err)]
+    assert get(reader(member)) == (0, b"old")

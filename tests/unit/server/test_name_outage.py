@@ -224,6 +224,11 @@ async def test_each_address_is_tried_until_one_answers():
     assert describe_connect_error(raised.value) == "Connection refused"
 
 
+async def test_an_address_with_an_invalid_zone_is_unreachable():
+    with pytest.raises(OSError, match="cannot connect"):
+        await connect_to_any(["::1%eth0..10"], 1)
+
+
 async def test_a_certificate_for_an_address_is_checked_against_the_last_lookup(tmp_path):
     service, authority = NameService(), Authority(tmp_path)
     settings = TlsSettings(

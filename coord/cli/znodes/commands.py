@@ -21,7 +21,7 @@ from coord.tools.results import (
     PathsResult,
     StatResult,
 )
-from coord.tools.server_queries import CONFIG_PATH
+from coord.tools.server_queries import is_member_list
 from coord.wire.paths import parent_of
 from coord.wire.records import ACL
 
@@ -99,7 +99,7 @@ async def set_data(
 
 def explain_refused_set(zk: Client, path: str) -> None:
     """Raise `NoAuth` with the remedy if `path` is the member list, which no ACL makes writable."""
-    if (zk.chroot + path).rstrip("/") == CONFIG_PATH:
+    if is_member_list(zk, path):
         reason = "no client may write the member list; change it with `coord reconfig`"
         raise NoAuth(reason, path=path, operation="set") from None
 

@@ -32,6 +32,7 @@ import trio
 from coord import ACL, OPEN_ACL, Client, CoordError, Id, NoAuth, NodeExists, NoNode, Perms, RequestFailed
 from coord.tools.command_io import STANDARD_INPUT, InputUnreadable, Output, open_file
 from coord.tools.results import Note
+from coord.tools.server_queries import is_member_list
 from coord.tools.subtrees.export_format import InvalidExport, Reader, Znode
 from coord.tools.subtrees.sequence_counters import CounterRequirement, advance_counters, plan_counters
 from coord.tools.subtrees.walk import BATCHES_IN_FLIGHT, Pipeline, batches, for_each
@@ -229,7 +230,8 @@ class Importer:
         """Replace each znode's data and then its ACL, because the new ACL could forbid setting the data."""
 
         async def set_data_and_acl(znode: Znode) -> None:
-            await self._zk.set(znode.path, znode.data)
+            if not is_member_list(self._zk, znode.path):
+                await self._zk.set(znode.path, znode.data)
             await self._zk.set_acl(znode.path, self._temporary_acls.acl(znode))
             self._temporary_acls.record_written([znode])
 

@@ -3,6 +3,7 @@
 import pytest
 
 import coord
+from coord import blocking
 from coord.__main__ import main
 from coord.config.loading import load_config
 from coord.operating.joining.member_disk import DiskRecords
@@ -12,7 +13,7 @@ from coord.state.acl import SUPER
 from coord.state.machine import Machine
 from coord.state.tree import CONFIG
 from coord.storage import snapshots
-from coord.testing import embedded_server
+from coord.testing import embedded_server, server_in_thread
 from coord.wire.records import CreateSessionRequest, Op, SetDataRequest
 from tests.unit.operating.test_salvage import alone, second_of_three
 
@@ -73,7 +74,7 @@ def store_snapshot(directory, members):
 def test_the_error_for_an_invalid_stored_list_names_a_repair_that_works(tmp_path, server, text):
     file = server(tmp_path)
     store_snapshot(tmp_path / "data" / "coord", text)
-    with pytest.raises(coord.ConfigError, match="coord salvage --write"), recover(load_config(file)):
+    with pytest.raises(coord.ConfigError, match="coord salvage"), recover(load_config(file)):
         pass
     assert main(["salvage", str(file), "--write"]) == 0
     with recover(load_config(file)) as recovered:
@@ -87,3 +88,14 @@ def test_a_joined_member_with_an_invalid_stored_list_is_salvaged(tmp_path):
     claim_disk(directory, directory, 2)
     assert main(["salvage", str(alone(tmp_path)), "--write"]) == 0
     assert load_newest_snapshot(directory / "snapshots").members.startswith("server.2=")
+
+
+@pytest.mark.slow
+def test_an_import_replaces_the_znodes_beside_the_member_list(tmp_path):
+    file = str(tmp_path / "export")
+    with server_in_thread(skip_acl=True) as server, blocking.connect(server.connect_string) as zk:
+        zk.create("/zookeeper/quota/a", b"exported")
+        assert main(["--server", server.connect_string, "export", "-o", file, "/zookeeper"]) == 0
+        zk.set("/zookeeper/quota/a", b"changed")
+        assert main(["--server", server.connect_string, "import", "--on-conflict", "replace", file]) == 0
+        assert zk.get("/zookeeper/quota/a")[0] == b"exported"

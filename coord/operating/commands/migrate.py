@@ -20,6 +20,7 @@ from coord.operating.commands import salvage
 from coord.operating.commands.restore import parse_token, read_offline_config
 from coord.operating.takeover import coord_files, zookeeper_files
 from coord.operating.takeover.local_standby import processes_with
+from coord.operating.takeover.preflight import startup_problems
 from coord.operating.takeover.replay import ZooKeeperState
 from coord.operating.takeover.zookeeper_files import read_state
 from coord.server.disk.disk_owner import lock_directories
@@ -94,6 +95,9 @@ def main(argv: Sequence[str]) -> int:
     except CoordError as error:
         print(f"coord migrate: {error}", file=sys.stderr)
         return 1
+    if options.until:  # These are only warnings, because the server may get another user or environment.
+        for problem in startup_problems(config):
+            print(f"warning: {problem.text}")
     if config.is_ensemble and options.token is None:
         log_dir = ["--log-dir", str(options.log_dir)] if options.log_dir else []
         command = ["coord", "migrate", str(options.source), str(options.config), *log_dir, "--token", token]

@@ -91,12 +91,16 @@ def audit_file(path: Path, waiting_max: int = WAITING_MAX) -> Iterator[Callable[
 _LOST: Final = "operation=audit\tresult=failure\tlost=%d"
 
 
+def audit_path(config: Config) -> Path | None:
+    directory = config.log_dir
+    return config.audit_file or (directory and directory / "audit.log")
+
+
 @contextmanager
 def auditing(config: Config, server_user: str) -> Iterator[Audit | None]:
     """Yield an `Audit` and record the server's start and stop. Yield None if neither an audit file nor a log
     directory is configured."""
-    directory = config.log_dir
-    path = config.audit_file or (directory and directory / "audit.log")
+    path = audit_path(config)
     if path is None:
         yield None
         return

@@ -12,7 +12,9 @@ ZooKeeper made after that snapshot. Log messages call a seeded member "prepared"
 
 from __future__ import annotations
 
+import errno
 import logging
+import os
 import re
 import secrets
 import time
@@ -41,6 +43,7 @@ from coord.server.disk.migration_record import (
     earlier_migration,
     has_migrated_data,
     is_recorded,
+    migration_records,
     record_migration,
 )
 from coord.server.disk.recovery import load_newest_snapshot
@@ -168,6 +171,9 @@ def write_directories(
 CHANGES_MAX: Final = 5000
 """A standalone server rewrites its staged snapshot after this many znodes have changed."""
 
+IF_ALREADY_MIGRATED: Final = "if the ensemble already runs coord, start without --take-over"
+"""Advice for a new machine, which has no record of the migration."""
+
 
 class CannotTakeOver(CoordError):
     """The takeover is refused, because it would fail or lose data, sessions or security settings."""
@@ -176,12 +182,39 @@ class CannotTakeOver(CoordError):
 @contextmanager
 def reserve_directories(config: Config) -> Iterator[None]:
     """Keep servers and other commands from using the directories that the staged ones are going to replace.
-    Raises `DirectoryInUse`, `DirectoryNotEmpty` and `StorageFailed`."""
+    Raises `CannotTakeOver`, `DirectoryInUse`, `DirectoryNotEmpty` and `StorageFailed`."""
     assert config.data_dir is not None
     make_directory(config.data_dir)
+    for directory in coord_directories_of(config):
+        _require_replaceable(directory)
     with _exclude_other_takeovers(config.data_dir), lock_directories(*coord_directories_of(config)):
         require_empty(config)
         yield
+
+
+def _require_replaceable(directory: Path) -> None:
+    """Raise `CannotTakeOver` if `StagedDirectories.finish` could not delete the directory."""
+    remedy = "remove it, or stop ZooKeeper and use `coord migrate`. dataDir and dataLogDir themselves may be"
+    with wrap_os_errors(directory):
+        if directory.is_symlink():
+            raise CannotTakeOver(f"a takeover cannot replace the symbolic link {directory}; {remedy} links")
+        for path in directory.glob("**/"):
+            if _is_mount_point(path):
+                raise CannotTakeOver(
+                    f"a takeover cannot replace the mount point {path}; {remedy} mount points"
+                )
+
+
+def _is_mount_point(directory: Path) -> bool:
+    """`Path.is_mount` misses a bind mount within one file system. Linux refuses a rename across any mount
+    before it looks for the file, so this tries to rename a file that does not exist."""
+    name = secrets.token_hex()
+    try:
+        (directory / name).rename(directory.parent / name)
+    except OSError as error:
+        if error.errno == errno.EXDEV:
+            return True
+    return os.path.ismount(directory)
 
 
 def _exclude_other_takeovers(data_dir: Path) -> AbstractContextManager[None]:
@@ -289,24 +322,30 @@ def _check_existing_data(config: Config, *, is_remote: bool) -> None:
 def _require_zookeeper_unchanged(config: Config) -> None:
     coord_dir, _ = coord_directories_of(config)
     owner = coord_dir / "owner"
-    taken_over_at = owner.stat().st_mtime if owner.exists() else 0
-    for directory in (config.data_dir, config.log_dir):
-        for path in sorted((directory / DIRECTORY).glob("*")) if directory else ():
-            try:
-                modified_at = path.stat().st_mtime
-            except FileNotFoundError:  # A cleanup job has just deleted it.
-                continue
-            if modified_at > taken_over_at and _zookeeper_has_more(config):
-                raise CannotTakeOver(
-                    f"ZooKeeper has written {path} since the takeover; move {coord_dir} away to repeat the "
-                    "takeover, or start without --take-over"
-                )
+    path = _file_modified_after(config, owner.stat().st_mtime if owner.exists() else 0)
+    if path is not None and _zookeeper_has_more(config):
+        raise CannotTakeOver(
+            f"ZooKeeper has written {path} since the takeover; start without --take-over to keep coord's "
+            f"data, or move {coord_dir} away to discard it and repeat the takeover"
+        )
+
+
+def _file_modified_after(config: Config, timestamp: float) -> Path | None:
+    """Return one of ZooKeeper's files that is newer than `timestamp`, if there is one."""
+    for directory in configured_directories(config):
+        for path in sorted((directory / DIRECTORY).glob("*")):
+            with suppress(FileNotFoundError):  # A cleanup job has just deleted it.
+                if path.stat().st_mtime > timestamp:
+                    return path
+    return None
 
 
 def _zookeeper_has_more(config: Config) -> bool:
     """Return whether ZooKeeper's log goes beyond the zxid of the takeover, or that zxid is unknown."""
     taken = metadata_files.load_takeover(coord_directories_of(config)[0])
-    return taken is None or last_zxid(configured_directories(config)) > taken.zxid
+    # Only the member that took over has a takeover point. The others recorded where their ZooKeeper stopped.
+    known = [taken.zxid] if taken else [zxid for _, zxid in migration_records(config)]
+    return not known or last_zxid(configured_directories(config)) > max(known)
 
 
 def _staging_config_of(config: Config) -> Config:
@@ -409,9 +448,9 @@ class StagedDirectories:
             coord_dir, metadata_files.TakeoverPoint(self.history.zxid, epoch_of(self.machine.zxid))
         )
         require_empty(self._config)
-        targets = dict(
-            zip(coord_directories_of(self._staging_config), coord_directories_of(self._config), strict=True)
-        )
+        # dataLogDir may be dataDir, also under another name.
+        sources = (directory.resolve() for directory in coord_directories_of(self._staging_config))
+        targets = dict(zip(sources, coord_directories_of(self._config), strict=True))
         for staged, coord_dir in reversed(targets.items()):
             delete_directory(coord_dir)  # It contains no data.
             rename_durably(staged, coord_dir)

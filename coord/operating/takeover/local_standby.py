@@ -24,11 +24,20 @@ from coord.config.java_options import advice_for_missing_option
 from coord.internal.listening import is_wildcard
 from coord.internal.logs import fields
 from coord.operating.takeover.coord_files import (
+    IF_ALREADY_MIGRATED,
     CannotTakeOver,
     StagedDirectories,
     is_already_taken_over,
     reserve_directories,
 )
+from coord.operating.takeover.preflight import (
+    Problem,
+    client_addresses,
+    member_addresses,
+    report,
+    startup_problems,
+)
+from coord.operating.takeover.sasl_options import sasl_problems
 from coord.operating.takeover.zookeeper_files import FileHistory, IncompleteFiles, find_files, open_history
 from coord.server.garbage_collector import tuned_collector
 from coord.state.machine import Machine
@@ -53,6 +62,7 @@ def take_over(config: Config) -> Machine | None:
         history = _open_history(config)
         processes = _find_zookeeper(config, history)
         with reserve_directories(config):
+            report(_problems(config, processes))
             return _follow(config, history, processes)
 
 
@@ -63,7 +73,7 @@ def _open_history(config: Config) -> FileHistory:
     except IncompleteFiles:  # Its advice is for `coord migrate`.
         raise CannotTakeOver(
             f"expected ZooKeeper's log in {config.log_dir}, but there is none; check dataDir and dataLogDir. "
-            f"If ZooKeeper has not written yet, {_WRITE_ONCE}"
+            f"If ZooKeeper has not written yet, {_WRITE_ONCE}; {IF_ALREADY_MIGRATED}"
         ) from None
     return open_history(config.data_dir, config.log_dir)
 
@@ -85,6 +95,19 @@ def _find_zookeeper(config: Config, history: FileHistory) -> Collection[int]:
                 f"would accept clients that ZooKeeper rejects; {advice}"
             )
     return processes
+
+
+def _problems(config: Config, processes: Collection[int]) -> Iterator[Problem]:
+    yield from startup_problems(config)
+    zookeeper_ports = set()
+    for process in processes:
+        yield from sasl_problems(config, process)
+        zookeeper_ports |= _ports_of(process)
+    for host, port in (*client_addresses(config), *member_addresses(config)):
+        if port not in zookeeper_ports and is_port_in_use(host, port):
+            # The other program may end with ZooKeeper, as a container's proxy does.
+            text = f"coord needs port {port}, which a program other than ZooKeeper uses; stop that program"
+            yield Problem(text, is_certain=False)
 
 
 def _follow(config: Config, history: FileHistory, processes: Collection[int]) -> Machine:
@@ -111,6 +134,8 @@ def _follow(config: Config, history: FileHistory, processes: Collection[int]) ->
 # -- ZooKeeper's process -------------------------------------------------------------------------------
 
 CONNECT_SECONDS: Final = 1.0
+_ADDRESS_COLUMN: Final = 1  # in /proc/net/tcp
+_INODE_COLUMN: Final = 9
 
 
 def processes_with(files: Iterable[Path]) -> dict[int, Path]:
@@ -133,11 +158,19 @@ def command_line_of(process: int) -> str:
     return ""
 
 
-def client_addresses(config: Config) -> list[tuple[str, int]]:
-    return [
-        (config.client_port_address, config.client_port),
-        (config.secure_client_port_address, config.secure_client_port),
-    ]
+def _ports_of(process: int) -> set[int]:
+    """Return the local ports of the process's TCP sockets."""
+    files = set()
+    for link in glob.iglob(f"/proc/{process}/fd/*"):
+        with suppress(OSError):
+            files.add(os.readlink(link))
+    ports = set()
+    for table in ("tcp", "tcp6"):
+        with suppress(OSError):
+            for row in map(str.split, Path(f"/proc/{process}/net/{table}").read_text().splitlines()):
+                if f"socket:[{row[_INODE_COLUMN]}]" in files:
+                    ports.add(int(row[_ADDRESS_COLUMN].partition(":")[2], 16))
+    return ports
 
 
 def is_port_in_use(host: str, port: int) -> bool:

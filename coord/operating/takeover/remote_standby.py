@@ -31,13 +31,15 @@ from coord.internal.logs import fields
 from coord.internal.tasks import leaf_exceptions
 from coord.limits import PEER_HANDSHAKE_SECONDS
 from coord.operating.takeover.coord_files import (
+    IF_ALREADY_MIGRATED,
     CannotTakeOver,
     StagedDirectories,
     is_already_taken_over,
     reserve_directories,
 )
 from coord.operating.takeover.learner import Learner, StaleLeader
-from coord.operating.takeover.local_standby import client_addresses, is_port_in_use
+from coord.operating.takeover.local_standby import is_port_in_use
+from coord.operating.takeover.preflight import client_addresses, member_addresses, report, startup_problems
 from coord.operating.takeover.replay import ZooKeeperHistory
 from coord.operating.takeover.zookeeper_connections import (
     RETRY_SECONDS,
@@ -154,6 +156,7 @@ def take_over_from(config: Config, addresses: Sequence[HostPort]) -> Machine | N
         return None
     require_free_ports(config)
     with reserve_directories(config), tuned_collector() as loaded:
+        report(startup_problems(config, is_remote=True))
         try:
             staged = trio.run(RemoteStandby(config, addresses, loaded).run)
         except BaseExceptionGroup as group:
@@ -162,8 +165,8 @@ def take_over_from(config: Config, addresses: Sequence[HostPort]) -> Machine | N
 
 
 def require_free_ports(config: Config) -> None:
-    addresses = client_addresses(config)
-    if own := config.members.get(config.my_id):
+    addresses = client_addresses(config) + member_addresses(config)
+    if own := config.members.get(config.my_id):  # A standalone server may have a server line, too.
         addresses += [(own.host, own.peer_port), (own.host, own.election_port)]
     for host, port in addresses:
         if is_port_in_use(host, port):
@@ -240,7 +243,7 @@ class RemoteStandby:
 
     def _warn(self, reasons: list[str]) -> None:
         """Log why coord is waiting, unless the same warning was the last one logged."""
-        warning = "no ZooKeeper leader was found"
+        warning = f"no ZooKeeper leader was found; {IF_ALREADY_MIGRATED}"
         if self._has_all_writes:
             warning = "waiting until no ZooKeeper member can be the leader"
         elif self._voters.has_lost_quorum:

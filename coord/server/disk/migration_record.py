@@ -60,10 +60,15 @@ def earlier_migration(config: Config, zookeeper_zxid: int) -> list[Path]:
     return [file for file, zxid in _recorded_zxids(config) if zookeeper_zxid <= zxid]
 
 
-def _recorded_zxids(config: Config) -> Iterator[tuple[Path, int]]:
+def migration_records(config: Config) -> Iterator[tuple[Path, int]]:
+    """Yield each file ``coord-migrated`` with its zxid. Raises `StorageDamaged` and `StorageFailed`."""
     for file in _record_files(config):
         if match := metadata_files.load_line(file, _FORMAT, "a zxid"):
             yield file, int(match[1], 16)
+
+
+def _recorded_zxids(config: Config) -> Iterator[tuple[Path, int]]:
+    yield from migration_records(config)
     members = SavedMembership(config, is_new=False).in_use
     if config.members_file and members is not None and epoch_of(members.version) >= EPOCHS_SKIPPED:
         yield config.members_file, members.version

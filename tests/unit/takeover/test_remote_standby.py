@@ -212,7 +212,7 @@ async def test_a_silent_leader_is_left(
     place = listeners[0].socket.getsockname()
     async with listeners[0], trio.open_nursery() as nursery:
         nursery.start_soon(take_over, Config(data_dir=tmp_path), [place])
-        await until(lambda: "no ZooKeeper leader was found" in caplog.text)
+        await until(lambda: "no ZooKeeper leader was found; if the ensemble already runs" in caplog.text)
         nursery.cancel_scope.cancel()
     assert "no data received" in str(caplog.records[0].__dict__)
 
@@ -261,7 +261,7 @@ async def test_a_port_that_closes_connections_is_named(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(trio.serve_listeners, trio.SocketStream.aclose, [listener])
         nursery.start_soon(take_over, Config(data_dir=tmp_path), [place])
-        await until(lambda: "no ZooKeeper leader was found" in caplog.text)
+        await until(lambda: "no ZooKeeper leader was found; if the ensemble already runs" in caplog.text)
         nursery.cancel_scope.cancel()
     [record] = caplog.records
     assert f"127.0.0.1:{place[1]}: the peer closed the connection" in str(record.__dict__)

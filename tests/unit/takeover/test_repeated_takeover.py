@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -10,12 +11,14 @@ import pytest
 
 from coord.__main__ import main
 from coord.config import Config
-from coord.operating.takeover.coord_files import CannotTakeOver, is_already_taken_over
+from coord.operating.takeover.coord_files import CannotTakeOver, is_already_taken_over, is_seeded
 from coord.operating.takeover.local_standby import take_over
 from coord.server.disk.migration_record import MIGRATED, record_migration
 from coord.server.disk.recovery import recover
 from coord.storage import metadata_files
 from coord.storage.zookeeper.data_directories import last_zxid
+from coord.testing import embedded_ensemble
+from tests.support.waiting import until
 from tests.unit.operating.backups import MEMBERS, a_backup, zoo_cfg
 from tests.unit.operating.test_rollback import clock  # noqa: F401 (a fixture)
 from tests.unit.operating.test_salvage import write_segments
@@ -119,3 +122,25 @@ def test_a_remote_takeover_refuses_the_data_of_a_trial(tmp_path: Path) -> None:
     assert is_already_taken_over(config), "there is no local ZooKeeper"
     with pytest.raises(CannotTakeOver, match="was not migrated from ZooKeeper"):
         is_already_taken_over(config, is_remote=True)
+
+
+@pytest.mark.slow
+async def test_seeded_members_restart_unless_zookeeper_has_written_more(tmp_path: Path) -> None:
+    configs = [member(tmp_path, number) for number in (1, 2, 3)]
+    leader = earlier(configs[0])
+    for number in (2, 3):
+        assert prepare(tmp_path, number, leader) == 0
+    leader.finish()
+    async with embedded_ensemble(data_dir=tmp_path):
+        await until(lambda: not any(map(is_seeded, configs)), "all members have the last changes")
+    for config in configs:
+        os.utime(config.data_dir / "coord" / "owner", (0, 0))  # ZooKeeper kept writing after the seeding.
+        assert is_already_taken_over(config)
+        (config.data_dir / "version-2" / "snapshot.2000100000001").touch()  # as after a rollback
+        with pytest.raises(CannotTakeOver, match="since the takeover; start without --take-over"):
+            is_already_taken_over(config)
+
+
+def test_a_new_machine_is_told_to_start_without_the_option(tmp_path: Path) -> None:
+    with pytest.raises(CannotTakeOver, match="if the ensemble already runs coord, start without --take-over"):
+        take_over(Config(data_dir=tmp_path, client_port=0))

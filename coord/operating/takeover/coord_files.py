@@ -187,6 +187,7 @@ def reserve_directories(config: Config) -> Iterator[None]:
     make_directory(config.data_dir)
     for directory in coord_directories_of(config):
         _require_replaceable(directory)
+        _require_replaceable(directory.with_name(STAGING_DIRECTORY))
     with _exclude_other_takeovers(config.data_dir), lock_directories(*coord_directories_of(config)):
         require_empty(config)
         yield

@@ -52,6 +52,8 @@ def startup_problems(config: Config, *, is_remote: bool = False) -> Iterator[Pro
             sasl_mechanism(config.sasl)
         except ConfigError as error:
             yield Problem(str(error))
+        if config.sasl.kerberos is not None:
+            yield from _replay_cache_problems()
     yield from _audit_problems(config)
     yield from _saved_list_problems(config)
     for host, port in client_addresses(config):
@@ -100,6 +102,16 @@ def _listen_problems(host: str, port: int, error: OSError, *, is_certain: bool) 
         yield Problem(
             f"coord cannot listen on {host}:{port}: {error.strerror or error}; {remedy}", is_certain
         )
+
+
+def _replay_cache_problems() -> Iterator[Problem]:
+    """This is where MIT Kerberos keeps the cache, unless other settings move or disable it."""
+    directory = os.environ.get("KRB5RCACHEDIR") or os.environ.get("TMPDIR") or "/var/tmp"
+    if not os.access(directory, os.W_OK | os.X_OK):
+        text = (
+            f"Kerberos cannot write its replay cache in {directory}; set KRB5RCACHEDIR to another directory"
+        )
+        yield Problem(text, is_certain=False)
 
 
 def _audit_problems(config: Config) -> Iterator[Problem]:

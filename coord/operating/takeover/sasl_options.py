@@ -19,11 +19,13 @@ from coord.config.properties import parse
 from coord.config.zookeeper_keys import PREFIX
 from coord.errors import ConfigError
 from coord.operating.takeover.preflight import Problem
-from coord.security.jaas import kerberos_login, parse_jaas
+from coord.security.jaas import USER_PREFIX, LoginModule, kerberos_login, parse_jaas
 from coord.security.kerberos import RULES_KEY
-from coord.security.sasl_settings import KerberosSettings
+from coord.security.sasl_settings import KerberosSettings, SaslSettings
 
 _SECTION_KEY: Final = "sasl.serverconfig"
+_REMOVE_HOST: Final = "kerberos.removeHostFromPrincipal"
+_REMOVE_REALM: Final = "kerberos.removeRealmFromPrincipal"
 _OPTION_FILES: Final = ("@", "-XX:VMOptionsFile=")
 
 
@@ -50,52 +52,91 @@ def _compare(config: Config, process: int, properties: Mapping[str, str]) -> Ite
     try:
         file = _jaas_file(process, properties[JAAS_FILE])
         text = read_text(Path(f"/proc/{process}/root{file}"))
-        modules = parse_jaas(text, str(file), properties).get(section)
-        uses_kerberos = kerberos_login(modules or ()) is not None
+        modules = parse_jaas(text, str(file), properties).get(section, ())
+        uses_kerberos = kerberos_login(modules) is not None
     except (OSError, ConfigError) as error:
         yield _cannot_tell(f"ZooKeeper's JAAS file is unreadable: {error}")
         uses_kerberos = kerberos is not None
     else:
-        if modules and (config.sasl is None or uses_kerberos != (kerberos is not None)):
+        users = _users_in(modules, properties)
+        if config.sasl is not None and uses_kerberos == (kerberos is not None):
+            yield from _user_problems(config.sasl, users, properties)
+        elif users or uses_kerberos:
             missing[JAAS_FILE] = str(file)
             if section != "Server":
                 missing[_SECTION_KEY] = section
     if uses_kerberos:
-        yield from _realm_problems(properties)
-        for key, value in _different_mappings(properties, kerberos):
-            if key in in_zoo_cfg:  # If ZooKeeper has read the same zoo.cfg, that line overrides its option.
+        yield from _realm_problems(process, properties)
+        ours = _mappings_of(kerberos or KerberosSettings(principal=""))
+        for key, value in _mappings_in(properties).items():
+            if "".join(value.split()) == "".join(ours[key].split()):
+                continue
+            is_option = PREFIX + key in properties
+            if is_option and key in in_zoo_cfg:  # If ZooKeeper has read this zoo.cfg, that line has won.
                 yield _cannot_tell(f"zoo.cfg contradicts ZooKeeper's option -D{PREFIX}{key}={value}")
-            else:
+            elif is_option:
                 missing[key] = value
+            elif key not in in_zoo_cfg:
+                yield _cannot_tell(f"only coord has the option -D{PREFIX}{key}={ours[key]}")
     if missing:
         yield _refusal(process, missing)
 
 
-def _different_mappings(
-    properties: Mapping[str, str], kerberos: KerberosSettings | None
-) -> Iterator[tuple[str, str]]:
-    """Yield the key and the value of each option that maps principals differently from `kerberos`."""
-    ours = kerberos or KerberosSettings(principal="")
-    switches = {
-        "kerberos.removeHostFromPrincipal": ours.remove_host,
-        "kerberos.removeRealmFromPrincipal": ours.remove_realm,
+def _users_in(modules: Sequence[LoginModule], properties: Mapping[str, str]) -> dict[str, str]:
+    """Return ZooKeeper's passwords by user. Unlike `digest_users`, it accepts placeholders, as Java does."""
+    users = {
+        key.removeprefix(USER_PREFIX): password
+        for module in modules
+        for key, password in module.options.items()
+        if key.startswith(USER_PREFIX)
     }
-    for key, is_on in switches.items():
-        if properties.get(PREFIX + key) == "true" and not is_on:
-            yield key, "true"
-    rules = properties.get(PREFIX + RULES_KEY, "").split()
-    if rules and "".join(rules) != "".join(ours.auth_to_local.split()):
-        yield RULES_KEY, " ".join(rules)
+    if modules and (password := properties.get(f"{PREFIX}SASLAuthenticationProvider.superPassword")):
+        users["super"] = password
+    return users
 
 
-def _realm_problems(properties: Mapping[str, str]) -> Iterator[Problem]:
+def _user_problems(
+    sasl: SaslSettings, users: Mapping[str, str], properties: Mapping[str, str]
+) -> Iterator[Problem]:
+    """These are only warnings, because the operator may have dropped users that no client needs."""
+    if lost := sorted(user for user, _ in users.items() - sasl.users.items()):
+        yield _cannot_tell(f"coord lacks the passwords of {', '.join(lost)}")
+    for name, user in properties.items():
+        if name.startswith(f"{PREFIX}superUser") and user not in sasl.super_users:
+            yield _cannot_tell(f"zoo.cfg lacks {name.removeprefix(PREFIX)}={user}")
+
+
+def _mappings_of(kerberos: KerberosSettings) -> dict[str, str]:
+    """Return the settings that map principals, as lines of zoo.cfg would give them."""
+    return {
+        _REMOVE_HOST: str(kerberos.remove_host).lower(),
+        _REMOVE_REALM: str(kerberos.remove_realm).lower(),
+        RULES_KEY: " ".join(kerberos.auth_to_local.split()),
+    }
+
+
+def _mappings_in(properties: Mapping[str, str]) -> dict[str, str]:
+    theirs = KerberosSettings(
+        principal="",
+        auth_to_local=properties.get(PREFIX + RULES_KEY) or "DEFAULT",
+        remove_host=properties.get(PREFIX + _REMOVE_HOST) == "true",
+        remove_realm=properties.get(PREFIX + _REMOVE_REALM) == "true",
+    )
+    return _mappings_of(theirs)
+
+
+def _realm_problems(process: int, properties: Mapping[str, str]) -> Iterator[Problem]:
     """The rule DEFAULT shortens only the principals of the default realm."""
     ours = os.environ.get("KRB5_CONFIG", "/etc/krb5.conf")
-    theirs = properties.get("java.security.krb5.realm") or properties.get("java.security.krb5.conf", ours)
-    if theirs != ours:
+    file = properties.get("java.security.krb5.conf")
+    is_same_file = file is None or os.path.realpath(Path(f"/proc/{process}/cwd", file)) == os.path.realpath(
+        ours
+    )
+    realm = properties.get("java.security.krb5.realm")
+    if realm or not is_same_file:
         yield _cannot_tell(
-            f"ZooKeeper's options set its default realm ({theirs}), whereas coord reads it from {ours}, "
-            "which the variable KRB5_CONFIG selects"
+            f"ZooKeeper's options set its default realm ({realm or file}), whereas coord reads it from "
+            f"{ours}, which the variable KRB5_CONFIG selects"
         )
 
 

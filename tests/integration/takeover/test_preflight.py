@@ -11,6 +11,7 @@ import pytest
 
 from coord.__main__ import main
 from coord.config.loading import load_config
+from coord.internal.logs import TextFormatter
 from coord.operating.takeover.coord_files import CannotTakeOver
 from coord.operating.takeover.local_standby import take_over
 from coord.operating.takeover.remote_standby import take_over_from
@@ -30,6 +31,8 @@ JAAS = "java.security.auth.login.config"
 JAAS_FILES = {
     "digest": 'Server { a.DigestLoginModule required user_ann="only-for-this-test"; };',
     "client": 'Client { a.DigestLoginModule required user_ann="only-for-this-test"; };',
+    "other": 'Server { a.DigestLoginModule required user_bob="only-for-this-test"; };',
+    "nobody": 'Server { a.DigestLoginModule required username="ann"; };',
     "kerberos": 'Server { a.Krb5LoginModule required keyTab="missing" principal="zookeeper/a@A.TEST"; };',
 }
 FOLLOWING = "following ZooKeeper until it stops"
@@ -122,11 +125,12 @@ def test_a_link_in_place_of_coords_directory_is_refused(host, tmp_path):
     assert "cannot replace the symbolic link" in refusal(host.config())
 
 
-def test_a_bind_mount_in_place_of_coords_directory_is_refused(host):
+@pytest.mark.parametrize("name", ["coord", "coord-prepared"])
+def test_a_bind_mount_in_place_of_coords_directory_is_refused(host, name):
     host.config()
-    (host.data / "coord").mkdir()
+    (host.data / name).mkdir()
     in_namespace = ["unshare", "--map-root-user", "--mount", "sh", "-c"]
-    mount = "mount --bind data/coord data/coord"
+    mount = f"mount --bind data/{name} data/{name}"
     if subprocess.run([*in_namespace, mount], check=False).returncode:
         pytest.skip("this system does not allow mount namespaces")
     command = [*in_namespace, f'{mount} && exec "$0" -m coord serve --take-over zoo.cfg', sys.executable]
@@ -196,9 +200,54 @@ def test_coord_may_get_the_jaas_file_from_a_variable(host):
 
 
 @pytest.mark.parametrize(
-    ("option", "warns"), [(f"-D{JAAS}=client", False), (f"-D{JAAS}=deleted", True), ("@options", True)]
+    ("option", "warns"),
+    [
+        (f"-D{JAAS}=client", False),
+        (f"-D{JAAS}=nobody", False),
+        (f"-D{JAAS}=deleted", True),
+        ("@options", True),
+    ],
 )
 def test_a_takeover_continues_without_evidence_of_sasl(host, caplog, option, warns):
     host.start_zookeeper(option)
     assert take_over(host.config())
     assert (DOUBT in caplog.messages) == warns
+
+
+@pytest.mark.parametrize(
+    ("lines", "reasons"),
+    [
+        (f"{JAAS}=digest\nsuperUser=ann", []),
+        (f"{JAAS}=other\nsuperUser=ann", ["lacks the passwords of ann"]),
+        (f"{JAAS}=digest", ["lacks superUser=ann"]),
+    ],
+)
+def test_other_users_cause_a_warning(host, caplog, lines, reasons):
+    host.start_zookeeper(f"-D{JAAS}=digest", "-Dzookeeper.superUser=ann")
+    assert take_over(host.config(lines))
+    assert_doubts(caplog, reasons)
+
+
+@pytest.mark.parametrize(
+    ("variables", "reasons"),
+    [
+        ({}, []),
+        ({"KRB5_CONFIG": "other"}, ["default realm"]),
+        ({"KRB5RCACHEDIR": "missing"}, ["replay cache"]),
+        ({"SERVER_JVMFLAGS": "-Dzookeeper.kerberos.removeHostFromPrincipal=true"}, ["only coord has"]),
+    ],
+)
+def test_another_kerberos_environment_causes_a_warning(
+    host, tmp_path, caplog, monkeypatch, variables, reasons
+):
+    for name, value in {"KRB5_CONFIG": f"{tmp_path}/krb5.conf", "KRB5RCACHEDIR": ".", **variables}.items():
+        monkeypatch.setenv(name, value)
+    host.start_zookeeper(f"-D{JAAS}=kerberos", "-Djava.security.krb5.conf=krb5.conf")
+    assert "SASL options" not in refusal(host.config(f"{JAAS}=kerberos", environment=variables))
+    assert_doubts(caplog, reasons)
+
+
+def assert_doubts(caplog, reasons):
+    doubts = [TextFormatter().format(record) for record in caplog.records if record.msg == DOUBT]
+    for reason, doubt in zip(reasons, doubts, strict=True):
+        assert reason in doubt

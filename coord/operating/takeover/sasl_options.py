@@ -67,11 +67,12 @@ def _compare(config: Config, process: int, properties: Mapping[str, str]) -> Ite
                 missing[_SECTION_KEY] = section
     if uses_kerberos:
         yield from _realm_problems(process, properties)
-        ours = _mappings_of(kerberos or KerberosSettings(principal=""))
+        defaults = _mappings_in({})
+        ours = _mappings_of(kerberos) if kerberos else defaults
         for key, value in _mappings_in(properties).items():
             if "".join(value.split()) == "".join(ours[key].split()):
                 continue
-            is_option = PREFIX + key in properties
+            is_option = value != defaults[key]
             if is_option and key in in_zoo_cfg:  # If ZooKeeper has read this zoo.cfg, that line has won.
                 yield _cannot_tell(f"zoo.cfg contradicts ZooKeeper's option -D{PREFIX}{key}={value}")
             elif is_option:

@@ -242,7 +242,11 @@ def test_another_kerberos_environment_causes_a_warning(
 ):
     for name, value in {"KRB5_CONFIG": f"{tmp_path}/krb5.conf", "KRB5RCACHEDIR": ".", **variables}.items():
         monkeypatch.setenv(name, value)
-    host.start_zookeeper(f"-D{JAAS}=kerberos", "-Djava.security.krb5.conf=krb5.conf")
+    host.start_zookeeper(
+        f"-D{JAAS}=kerberos",
+        "-Djava.security.krb5.conf=krb5.conf",
+        "-Dzookeeper.kerberos.removeHostFromPrincipal=false",
+    )
     assert "SASL options" not in refusal(host.config(f"{JAAS}=kerberos", environment=variables))
     assert_doubts(caplog, reasons)
 

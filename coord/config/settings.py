@@ -240,9 +240,10 @@ class Config:
     rules_max: int = FEATURE_LEVEL_MAX
     """The highest feature level that the server uses, so that a downgrade remains possible."""
     weights: Mapping[int, int] = field(default_factory=dict)
-    """The weight of each member's vote, by id. The default is 1."""
+    """The weight of each member's vote, by id. The default is 1. Weights have no effect without groups."""
     groups: Mapping[int, frozenset[int]] = field(default_factory=dict)
-    """The servers of each group. A quorum is a majority in a majority of the groups."""
+    """The servers of each group. A quorum is a majority in a majority of the groups. Do not list
+    observers, because they would vote."""
     ssl_quorum: bool = False
     """Whether members connect to each other with TLS."""
     port_unification: bool = False

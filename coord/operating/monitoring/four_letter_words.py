@@ -1,9 +1,9 @@
 """The responses to four-letter words, the client port's text commands such as `srvr`. Sans-I/O.
 
 A client sends four bytes, receives a text, and is disconnected. The texts follow Apache ZooKeeper 3.8
-exactly, because monitoring tools parse them; coord adds only the word `ydld`, some `mntr` lines, and a last
-line of `srvr` while the disk hangs. All values come from a `ServerView`. Only `crst` and `srst` (reset
-counters), `stmk` (trace mask) and `ydld` (transfer the leadership) change anything.
+exactly, because monitoring tools parse them; coord adds only the word `ydld`, some `mntr` lines, a line of
+`srvr` while the disk hangs, and `READ_REPLICA_SUFFIXES`. All values come from a `ServerView`. Only `crst` and
+`srst` (reset counters), `stmk` (trace mask) and `ydld` (transfer the leadership) change anything.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from coord.operating.monitoring.metric_formats import java_number, mntr_text
 from coord.operating.monitoring.metrics import disk_metric_of, metrics_of
 from coord.wire.frames import FOUR_LETTER_WORDS
 from coord.wire.records import Op, in_hex
-from coord.wire.server_status import WITHOUT_VOTE_FIELD
+from coord.wire.server_status import READ_REPLICA_SUFFIXES, WITHOUT_VOTE_FIELD
 
 if TYPE_CHECKING:
     from coord.operating.monitoring.server_view import ServerView
@@ -34,11 +34,12 @@ def respond_to(word: str, view: ServerView) -> str:
     word, _, trace_mask = word.partition(" ")
     if not view.config.allows_four_letter(word):
         return f"{word} is not executed because it is not in the whitelist.\n"
+    suffix = READ_REPLICA_SUFFIXES.get(word, "") if view.config.reader_of else ""
     if not view.is_serving and word not in _ALWAYS_AVAILABLE:
-        return NOT_SERVING + (_WHILE_WAITING[word](view) if word in _WHILE_WAITING else "")
+        return NOT_SERVING + (_WHILE_WAITING[word](view) if word in _WHILE_WAITING else "") + suffix
     if trace_mask:
         view.trace_mask = int(trace_mask)
-    return _ANSWERS[word](view)
+    return _ANSWERS[word](view) + suffix
 
 
 # -- the server as a whole ----------------------------------------------------------------------------

@@ -40,6 +40,7 @@ from coord.replica.interfaces import UNIX_SOCKET_HOST, ConnectionPhase
 from coord.replica.replica import Replica
 from coord.server.client_processes import ClientProcesses
 from coord.server.network.selector import READ, WRITE, SocketSelector
+from coord.server.network.shared_ports import claim_port
 from coord.storage.metadata_files import COORD_DIR
 
 if TYPE_CHECKING:
@@ -411,6 +412,8 @@ class ClientPorts:
             from coord.server.network.client_tls import TlsPort  # imported lazily
 
             tls = TlsPort(self._replica, config.tls, self._seconds, accepts_plaintext=accepts_plaintext)
+        if config.readers:
+            claim_port(address, port)
         shared = config.readers > 0 or config.reader_of > 0
         listener = listen(address, port, config.client_port_listen_backlog, shared=shared)
         self._stack.enter_context(listener)

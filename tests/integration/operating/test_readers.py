@@ -6,18 +6,23 @@ import os
 import re
 import signal
 import socket
+import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
+from coord.client.connection.hosts import Host
 from coord.config import Config, Member
 from coord.config.membership import READ_REPLICA_ID_STEP
 from coord.errors import ConfigError
 from coord.operating.readers.processes import read_replica_config
+from coord.tools.server_queries import query_status, query_text
 from coord.wire.client_names import pack_owner_query
 from coord.wire.jute import Reader
 from coord.wire.records import STAT_BYTES, Op
@@ -129,6 +134,45 @@ def test_readers_end_when_their_server_is_killed(tmp_path: Path) -> None:
     with with_reader(tmp_path) as server:
         server.kill()
         wait_until(lambda: not listens(server.port))
+
+
+@pytest.mark.slow
+def test_queries_are_answered_by_the_main_process(server: ServerProcess) -> None:
+    host = Host(HOST, server.port)
+    with clients_of(server) as (client, _):
+        assert client.get("/", watch=True).err == 0
+        session = hex(client.session.session_id)
+        for _attempt in range(20):
+            status = trio.run(query_status, host)
+            assert (status.mode, status.spare_voters) == ("leader", 0)
+            assert session in trio.run(query_text, host, "cons")
+            assert session in trio.run(query_text, host, "wchp")
+
+
+@pytest.mark.slow
+def test_a_second_server_cannot_share_the_client_port(server: ServerProcess, tmp_path: Path) -> None:
+    peer_port, election_port = free_ports(2)
+    (tmp_path / "myid").write_text("1")
+    file = tmp_path / "zoo.cfg"
+    file.write_text(
+        f"dataDir={tmp_path}\nclientPort={server.port}\nclientPortAddress={HOST}\nreaders=1\n"
+        f"admin.enableServer=false\nserver.1={HOST}:{peer_port}:{election_port}\n"
+    )
+    command = [sys.executable, "-m", "coord", "serve", str(file)]
+    second = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    assert second.returncode != 0
+    assert "already in use" in second.stderr
+
+
+@pytest.mark.slow
+def test_a_restart_waits_for_the_read_replica_of_a_killed_server(tmp_path: Path) -> None:
+    with with_reader(tmp_path) as server:
+        server.kill()
+        # This socket holds the port like a read replica that is slow to exit.
+        with socket.create_server((HOST, server.port), reuse_port=True) as listener:
+            threading.Timer(3, listener.close).start()
+            server.start()
+        wait_until(lambda: trio.run(query_status, Host(HOST, server.port)).mode == "leader")
 
 
 def test_a_reader_has_its_own_id_and_no_files() -> None:

@@ -41,7 +41,7 @@ def replace_local_server(directory: Path) -> None:
     try:
         starting = open_private(str(directory / STARTING), os.O_WRONLY | os.O_CREAT)
         inherit_owner(starting, directory / STARTING)
-        fcntl.lockf(starting, fcntl.LOCK_EX)
+        _lock_starting_file(starting, directory)
         with suppress(OSError):  # Only the owner may do this. Programs also notice that the epoch changes.
             unmark_local(directory)  # Clear the sticky bit, which is a fallback for the marker file.
         (directory / AUTOSTART_MARKER).unlink()
@@ -49,6 +49,15 @@ def replace_local_server(directory: Path) -> None:
         return
     log.info("replacing the local server", extra=fields(folder=directory))
     wait_until_free(directory)
+
+
+def _lock_starting_file(fd: int, directory: Path) -> None:
+    """Lock the file `STARTING`, and log a warning first if that requires waiting. Raises `OSError`."""
+    try:
+        fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except (BlockingIOError, PermissionError):  # POSIX allows either error.
+        log.warning("waiting for another server that uses this directory", extra=fields(folder=directory))
+        fcntl.lockf(fd, fcntl.LOCK_EX)
 
 
 def wait_until_free(directory: Path) -> None:

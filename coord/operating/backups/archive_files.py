@@ -27,7 +27,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import chain, count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 from coord.operating.backups.archive_history import MEMBER_DIRECTORY, History, load_history, save_history
 from coord.server.disk import background_process
@@ -45,7 +45,7 @@ from coord.storage.files import (
     total_size,
     wrap_os_errors,
 )
-from coord.storage.permissions import open_private
+from coord.storage.permissions import inherit_owner, open_private
 from coord.storage.segments import first_zxid_of, read_header, read_valid_prefix, segment_paths
 
 _NO_FILE_LOCKS: Final = (errno.ENOLCK, errno.ENOSYS, errno.ENOTSUP)
@@ -95,13 +95,26 @@ def _try_to_claim(directory: Path, history: History, segments: Sequence[Path]) -
 def _locked(directory: Path) -> Iterator[None]:
     """Exclude other servers during the block, if the file system has locks."""
     path = directory / "lock"
-    with wrap_os_errors(path), open(path, "ab", opener=open_private) as file:
+    with wrap_os_errors(path), _open_lock(path) as file:
+        inherit_owner(file.fileno(), path)
         try:
             fcntl.flock(file, fcntl.LOCK_EX)
         except OSError as error:
             if error.errno not in _NO_FILE_LOCKS:
                 raise
         yield
+
+
+def _open_lock(path: Path) -> BinaryIO:
+    """Open the lock file. Replace an inaccessible one that belongs to root, which version 0.9.0 leaves behind
+    if root starts it. Raises `OSError`."""
+    try:
+        return open(path, "ab", opener=open_private)
+    except PermissionError:
+        if not path.exists() or path.stat().st_uid != 0:
+            raise
+    path.unlink(missing_ok=True)
+    return open(path, "ab", opener=open_private)
 
 
 def _begin_differently(segment: Path, archived: Path) -> bool:

@@ -9,8 +9,9 @@ Every command that continues from an older state calls `roll_back` (docs/design/
 
 from __future__ import annotations
 
+import os
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from hashlib import blake2b
 from pathlib import Path
@@ -55,6 +56,21 @@ def require_empty(config: Config) -> None:
             raise DirectoryNotEmpty(
                 f"{directory} already contains data; move it away, or set a different dataDir in zoo.cfg"
             )
+
+
+def require_sources_outside(config: Config, files: Iterable[Path]) -> None:
+    """Raise `DirectoryNotEmpty` if `clear_directories` would delete one of a command's source files. For a
+    symbolic link, only the target matters. Raises `StorageFailed`."""
+    directories = list(filter(os.path.exists, coord_directories_of(config)))
+    for file in files:
+        with wrap_os_errors(file):
+            target = Path(os.path.realpath(file))
+            for parent in filter(os.path.exists, target.parents):
+                if any(map(parent.samefile, directories)):  # A bind mount gives a directory a second path.
+                    raise DirectoryNotEmpty(
+                        f"expected a source outside {parent}, because this command empties that directory; "
+                        f"got {target}; move your files out of the directory first"
+                    )
 
 
 def clear_directories(config: Config) -> None:

@@ -264,7 +264,7 @@ class Inspector:
 
     def print_log(self, path: Path, below: str) -> None:
         """Print the logged requests for the znode `below` and its descendants. Continue after damage."""
-        segments = _segments_in(path) if path.is_dir() else [path]
+        segments = _segments_in(path) if path.is_dir() else [_require_segment(path)]
         reported = ""
         while segments:
             try:
@@ -283,6 +283,19 @@ class Inspector:
                 # readable has been printed.
                 index = segments.index(gap.file) if gap.file in segments and not gap.offset else len(segments)
                 segments = segments[index or 1 :]
+
+
+def _require_segment(path: Path) -> Path:
+    """Return `path` if it exists and its name ends with a zxid. Raises `DataNotFound` and `StorageFailed`."""
+    with wrap_os_errors(path):
+        path.stat()
+    try:
+        first_zxid_of(path)
+    except ValueError:
+        raise DataNotFound(
+            f"expected a directory, or a log segment with a name like log.0000000100000001; got {path}"
+        ) from None
+    return path
 
 
 def _segments_in(directory: Path) -> list[Path]:

@@ -15,7 +15,7 @@ from typing import Final
 
 from coord.config import Config
 from coord.errors import CoordError
-from coord.operating.backups.new_ensemble import coord_directories_of, require_empty
+from coord.operating.backups.new_ensemble import coord_directories_of, require_empty, require_sources_outside
 from coord.operating.commands import salvage
 from coord.operating.commands.restore import parse_token, read_offline_config
 from coord.operating.takeover import coord_files, zookeeper_files
@@ -80,15 +80,15 @@ def main(argv: Sequence[str]) -> int:
         elif config is not None:
             require_empty(config)
         with tuned_collector():
-            state = read_state(
-                options.source, options.log_dir or _log_dir(options.source, config), options.until
-            )
+            source_log_dir = options.log_dir or _log_dir(options.source, config)
+            state = read_state(options.source, source_log_dir, options.until)
             if not options.until:  # With --until, ZooKeeper is expected to be running.
                 state.warnings += _open_file_warnings(state.files)
             _show(state, config)
             if config is None:
                 print("Nothing was written. To migrate the data, also pass a zoo.cfg.")
                 return 0
+            require_sources_outside(config, _source_files(options.source, source_log_dir))
             token = options.token or coord_files.new_token(state.machine)
             coord_files.check_token(token, state.machine, must_be_generated=bool(options.until))
             coord_files.write_directories(state.machine, token, config, votes=not options.until)
@@ -163,6 +163,13 @@ def _read_coord_state(config: Config) -> Machine:
     if state.lost:
         raise DataMissing("; ".join(state.lost))
     return state.machine
+
+
+def _source_files(source: Path, log_dir: Path | None) -> list[Path]:
+    if source.is_file():
+        return [source]
+    files = zookeeper_files.find_files(source, log_dir)
+    return [*files.snapshots, *files.logs]
 
 
 def _log_dir(source: Path, config: Config | None) -> Path | None:

@@ -29,6 +29,7 @@ from coord.operating.backups.new_ensemble import (
     clear_directories,
     coord_directories_of,
     require_empty,
+    require_sources_outside,
     roll_back,
 )
 from coord.operating.backups.rollback_epoch import RAISE_OPTION, add_raise_option
@@ -150,6 +151,13 @@ def load(source: Path, until: RestorePoint | None) -> tuple[Machine, int]:
     return Machine.restore(snapshots.load(source)[2]), 0
 
 
+def _source_files(source: Path) -> list[Path]:
+    if not source.is_dir():
+        return [source]
+    files = archive_reader.find_files(source)
+    return [*files.snapshots, *files.segments]
+
+
 def main(argv: Sequence[str]) -> int:
     """Return 0 on success, 1 on failure, and 2 for invalid arguments."""
     options = _parser().parse_intermixed_args(argv)  # options may precede the optional zoo.cfg
@@ -163,6 +171,7 @@ def main(argv: Sequence[str]) -> int:
         check_token(token, voters)
         with tuned_collector():
             machine, time_ms = load(options.source, options.until)
+            require_sources_outside(config, _source_files(options.source))
             zxid = machine.zxid
             was_joined = not config.is_ensemble and drop_records(machine)  # True if --join assigned ids.
             with lock_directories(*coord_directories_of(config)):

@@ -140,6 +140,8 @@ class Handshakes:
             connection.close("this server is not serving yet")
         elif seen > self._machine.zxid and self._config.is_ensemble:
             self._wait_for_state(connection, request)  # this member may catch up in a moment
+        elif seen > self._machine.zxid and self._is_from_other_directory(request):
+            connection.refuse_session(f"session {in_hex(request.session_id)} is from another data directory")
         elif seen > self._machine.zxid and not (request.session_id and self._was_lost(seen)):
             connection.close(
                 f"the client has seen zxid 0x{seen:x}, but this server is only at 0x{self._machine.zxid:x}; "
@@ -149,6 +151,15 @@ class Handshakes:
             self._open_new(connection, self._clamp(request.timeout_ms))
         else:
             self._resume(connection, request)
+
+    def _is_from_other_directory(self, request: ConnectRequest) -> bool:
+        """Whether this is a local server whose data has never had the session. Its client has no other server
+        to try, and must stop relying on its locks."""
+        return (
+            self._config.only_in_folder
+            and request.session_id != 0
+            and not is_valid_password(request.session_id, request.password, self._machine)
+        )
 
     def _was_lost(self, zxid: int) -> bool:
         """Whether an earlier local server acknowledged this zxid, but failed to sync it."""

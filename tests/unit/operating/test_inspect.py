@@ -140,3 +140,20 @@ def test_an_empty_log_is_no_error(tmp_path: Path, capsys: pytest.CaptureFixture[
     output = capsys.readouterr()
     assert output.out == ""
     assert "is empty" in output.err
+
+
+@pytest.mark.parametrize("name", ["missing", "zoo.cfg", "log.0000000100000001"])
+def test_a_path_without_a_log_is_named(tmp_path, capsys, name):
+    (tmp_path / "zoo.cfg").touch()
+    assert main(["inspect", "--log", str(tmp_path / name)]) == 1
+    assert str(tmp_path / name) in capsys.readouterr().err
+
+
+@pytest.mark.slow
+async def test_a_renamed_segment_is_accepted(tmp_path, capsys):
+    async with embedded_server(data_dir=tmp_path) as server, coord.connect(server.connect_string) as zk:
+        await zk.create("/kept")
+    [segment] = tmp_path.glob("coord/log/log.*")
+    renamed = segment.rename(tmp_path / f"copy{segment.suffix}")
+    code, lines = inspect(capsys, renamed, "--log", "--path", "/kept")
+    assert (code, [line["operation"] for line in lines]) == (0, ["create"])

@@ -24,6 +24,7 @@ from coord.server.znode_expiry import ZnodeExpiry
 from coord.state.tree import CONTAINER
 from coord.storage.files import StorageFailed
 from coord.storage.metadata_files import save_watermark
+from coord.storage.pinned_directories import DirectoryReplaced, PinnedDirectories
 from coord.zab.peer import Peer
 
 AGES_SAVE_SECONDS: Final = 60.0
@@ -91,7 +92,9 @@ WATERMARK_IDLE_SECONDS: Final = 10.0
 """The interval at which an unchanged watermark is saved again, so that an idle member notices a hung disk."""
 
 
-async def save_watermark_periodically(peer: Peer, directory: Path, activity: DiskActivity) -> None:
+async def save_watermark_periodically(
+    peer: Peer, directory: Path, activity: DiskActivity, pinned: PinnedDirectories
+) -> None:
     """Save the commit watermark (the highest zxid known to be committed) in the background, so that no write
     waits for it. Save it once more on cancellation. `activity` tracks the writes."""
     saved = synced = 0
@@ -103,7 +106,7 @@ async def save_watermark_periodically(peer: Peer, directory: Path, activity: Dis
             due_at = sync_at if zxid != synced else sync_at + WATERMARK_IDLE_SECONDS - WATERMARK_SYNC_SECONDS
             sync = zxid > 0 and trio.current_time() >= due_at
             if sync or zxid != saved:
-                await _save_watermark(directory, zxid, activity, sync=sync)
+                await _save_watermark(directory, zxid, activity, pinned, sync=sync)
                 saved = zxid
             if sync:
                 synced, sync_at = zxid, trio.current_time() + WATERMARK_SYNC_SECONDS
@@ -112,12 +115,15 @@ async def save_watermark_periodically(peer: Peer, directory: Path, activity: Dis
         if zxid != synced:
             with trio.move_on_after(WATERMARK_SYNC_SECONDS) as scope:
                 scope.shield = True
-                await _save_watermark(directory, zxid, activity, sync=True)
+                await _save_watermark(directory, zxid, activity, pinned, sync=True)
 
 
-async def _save_watermark(directory: Path, zxid: int, activity: DiskActivity, *, sync: bool) -> None:
+async def _save_watermark(
+    directory: Path, zxid: int, activity: DiskActivity, pinned: PinnedDirectories, *, sync: bool
+) -> None:
     def save() -> None:
-        with activity:
+        with activity, suppress(DirectoryReplaced):  # `watch_directories` reports it
+            pinned.check()
             save_watermark(directory, zxid, sync=sync)
 
     with suppress(StorageFailed):  # the saved commit point may lag; log writes report a failing disk

@@ -103,8 +103,8 @@ class Log:
 
     @property
     def starts_new_segment(self) -> bool:
-        """Whether the next `sync` creates a file."""
-        return self._appender is not None and not self._appender.durable
+        """Whether the next record goes into a new file."""
+        return self._appender is None or not self._appender.durable
 
     @property
     def has_deferred_sync(self) -> bool:

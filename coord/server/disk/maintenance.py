@@ -23,6 +23,7 @@ from typing import Final, TypeAlias
 import trio
 
 from coord.internal.logs import fields
+from coord.replica.log_throttle import LogThrottle
 from coord.replica.members.digest_check import StateDiverged
 from coord.replica.replica import Replica
 from coord.replica.stats import ServerStats
@@ -33,9 +34,12 @@ from coord.server.threads import in_thread
 from coord.state.machine import Machine
 from coord.storage import snapshots
 from coord.storage.files import StorageFailed, delete_large_files
+from coord.storage.pinned_directories import PinnedDirectories
 from coord.storage.segments import Segment
 
 log = logging.getLogger("coord.storage")
+
+DIRECTORY_CHECK_SECONDS: Final = 1.0
 
 PurgeLimit: TypeAlias = Callable[[int], Awaitable[int]]
 """Lowers the zxid up to which the log is purged, so that entries stay until they are archived."""
@@ -71,6 +75,7 @@ async def run_snapshots(
         if oldest:
             stats.snapshottime.add(int((trio.current_time() - started) * 1000))
             if disk.free_space is not None and await in_thread(disk.free_space.is_low):
+                await in_thread(disk.directories.check)
                 oldest = max(oldest, await in_thread(snapshots.purge, directory, 1))
             await purge_log(disk, oldest if purge_limit is None else await purge_limit(oldest))
         if disk.free_space is not None and not due.statistics().current_buffer_used:
@@ -87,6 +92,7 @@ async def _build_snapshot(
         "segments": [[str(segment.path), *segment[1:]] for segment in segments],
         "expected": [zxid, fingerprint],
         "keep": keep,
+        "inodes": disk.directories.inodes,
     }
     started = trio.current_time()
     try:
@@ -116,9 +122,24 @@ async def purge_log(disk: Disk, oldest: int) -> None:
     """Delete the log segments up to `oldest`, the zxid of a snapshot. Raises `StorageFailed`."""
     # Deleting a large file is slow, so do it in a thread and in small steps that let log writes through.
     purged = await disk.purge(oldest)
+    await in_thread(disk.directories.check)
     await in_thread(delete_large_files, purged)
     for path in purged:
         log.info("purged", extra=fields(file=path.name))
+
+
+async def watch_directories(directories: PinnedDirectories) -> None:
+    """Raise `DirectoryReplaced` when that happens. A missing directory is only reported, because the server's
+    memory may have the last copy of the data."""
+    throttle = LogThrottle()
+    while True:
+        await trio.sleep(DIRECTORY_CHECK_SECONDS)
+        missing = await in_thread(directories.check, abandon_on_cancel=True)
+        if missing and throttle.is_due(now_ms=trio.current_time() * 1000):
+            log.error(
+                "the server's directory is missing: move it back, or run `coord backup` at once",
+                extra=fields(directory=missing[0]),
+            )
 
 
 # -- scrubbing -----------------------------------------------------------------------------------------
@@ -192,6 +213,7 @@ class Scrubber:
             "snapshots": str(self._directory),
             "segments": [[str(segment.path), *segment[1:]] for segment in segments],
             "keep": self._keep,
+            "inodes": self._disk.directories.inodes,
         }
         try:
             result = await background_process.run_module("coord.server.disk.reread_files", request)
@@ -217,7 +239,7 @@ class Scrubber:
                     await self._iteration_done.park()
             self._disk.sync_deferred()  # recovery would discard a log that ends before the snapshot
             machine = self._replica.machine
-            forked = ForkedProcess(partial(save_state, machine, self._directory))
+            forked = ForkedProcess(partial(save_state, machine, self._directory, self._disk.directories))
             zxid = machine.zxid
             with trio.fail_after(SAVE_TIMEOUT_SECONDS):
                 await forked.result()
@@ -236,11 +258,13 @@ class Scrubber:
         for path in damaged.difference(snapshots.paths_after(self._directory, saved - 1)):
             if path.parent == self._directory:
                 try:
+                    await in_thread(self._disk.directories.check)
                     await in_thread(snapshots.delete, path)
                 except StorageFailed as failure:  # the leftover file does no harm
                     log.error("cannot delete a damaged file: %s", failure)
 
 
-def save_state(machine: Machine, directory: Path) -> None:
-    """Runs in the forked process. Raises `StorageFailed`."""
+def save_state(machine: Machine, directory: Path, pinned: PinnedDirectories) -> None:
+    """Runs in the forked process. Raises `DirectoryReplaced` or `StorageFailed`."""
+    pinned.check()
     snapshots.save(directory, machine.zxid, machine.digest, machine.snapshot())

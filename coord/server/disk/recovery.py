@@ -59,6 +59,7 @@ from coord.storage import metadata_files, snapshots
 from coord.storage.files import FileGone, StorageDamaged, UnknownFormat, fsync_directory, wrap_os_errors
 from coord.storage.log import Log, MemoryLog
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR, add_version_hint
+from coord.storage.pinned_directories import PinnedDirectories
 from coord.storage.unfinished import require_finished
 from coord.wire.log_entry import Batch
 from coord.wire.peer_messages import Lineage
@@ -148,12 +149,13 @@ def recover(
     coord_dir = config.data_dir / COORD_DIR
     coord_log_dir = config.log_dir / COORD_DIR
     require_log_volume(config)
-    with lock_directories(coord_dir, coord_log_dir):
+    with _lock_and_pin(coord_dir, coord_log_dir) as directories:
         require_finished(coord_dir)
         require_migrated_data(config, coord_dir, coord_log_dir)
         owner = claim_disk(coord_dir, coord_log_dir, config.my_id if config.members else None)
         stored = _load_disk(config, coord_dir, coord_log_dir, clock=clock, loaded=loaded)
-        with _closing_log(stored.journal, stored.machine):
+        with _closing_log(stored.journal, stored.machine), directories.pin(coord_log_dir / LOG_DIR):
+            directories.check()  # The loading may have taken long.
             metadata = _reconcile_metadata(stored, coord_dir, coord_log_dir)
             config = stored.members.config
             peer = _create_peer(
@@ -173,15 +175,15 @@ def recover(
                 alone=not config.is_ensemble,
                 stats=stored.stats,
                 save_members=stored.members.save,
+                directories=directories,
             )
-            ensemble = _record_ensemble_id(stored, owner, coord_dir, coord_log_dir)
             yield Recovered(
                 peer=peer,
                 machine=stored.machine,
                 disk=disk,
                 history=stored.history,
                 snapshot_directory=coord_dir / SNAPSHOT_DIR,
-                ensemble=ensemble,
+                ensemble=_record_ensemble_id(stored, owner, coord_dir, coord_log_dir),
                 starts=metadata.starts,
                 zookeeper=metadata.zookeeper,
                 stats=stored.stats,
@@ -190,6 +192,13 @@ def recover(
                 why_recovering=why_recovering(coord_dir, metadata.epochs, is_empty=stored.is_empty),
                 has_lineage=bool(metadata.lineage.ends),
             )
+
+
+@contextmanager
+def _lock_and_pin(coord_dir: Path, coord_log_dir: Path) -> Iterator[PinnedDirectories]:
+    pinned = PinnedDirectories()
+    with lock_directories(coord_dir, coord_log_dir), pinned.pin(coord_dir), pinned.pin(coord_log_dir):
+        yield pinned
 
 
 def _load_disk(

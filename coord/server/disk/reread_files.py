@@ -1,8 +1,8 @@
 """The scrubber's child process: it verifies the snapshots and closed log segments, and purges old snapshots.
 
 `background_process` runs it. The request is ``{"snapshots": directory, "segments": [[path, first, last], …],
-"keep"}``, and the reply is ``{"damaged": [[path, reason], …], "oldest"}``. `oldest` is the zxid of the oldest
-of the `keep` snapshots that are retained.
+"keep", "inodes"}``, and the reply is ``{"damaged": [[path, reason], …], "oldest"}``. `oldest` is the zxid of
+the oldest of the `keep` snapshots that are retained.
 
 A file does not count as damaged if the server deletes it meanwhile, or if this version does not know its
 format.
@@ -23,6 +23,7 @@ from typing import Any
 from coord.server.disk import background_process
 from coord.storage import snapshots
 from coord.storage.files import FileGone, StorageDamaged, UnknownFormat
+from coord.storage.pinned_directories import PinnedDirectories
 from coord.storage.segments import Segment, read_header, read_records
 
 
@@ -68,6 +69,7 @@ def work(request: dict[str, Any]) -> dict[str, object]:
     directory = Path(request["snapshots"])
     segments = [Segment(Path(path), first, last) for path, first, last in request["segments"]]
     damaged = [(str(path), reason) for path, reason in find_damaged(directory, segments)]
+    PinnedDirectories(request.get("inodes", {})).check()
     return {"damaged": damaged, "oldest": snapshots.purge(directory, request["keep"])}
 
 

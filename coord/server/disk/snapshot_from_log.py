@@ -1,8 +1,8 @@
 """The child process that builds a snapshot by applying the closed log segments to the previous snapshot.
 
 `background_process` runs it, so the server does not pause. It needs a copy of the state. The request is
-``{"directory", "segments": [[path, first, last], …], "expected": [zxid, fingerprint], "keep"}``, and the
-reply is ``{"zxid", "fingerprint", "entries", "oldest"}``.
+``{"directory", "segments": [[path, first, last], …], "expected": [zxid, fingerprint], "keep", "inodes"}``,
+and the reply is ``{"zxid", "fingerprint", "entries", "oldest"}``.
 
 `apply` is deterministic, so the result is the exact state at one zxid, and its fingerprint (a hash) must
 equal the one that the server had at that zxid. Only then is the snapshot saved, and all but the newest `keep`
@@ -18,15 +18,17 @@ from typing import Any
 from coord.server.disk import background_process
 from coord.server.disk.recovery import load_newest_snapshot
 from coord.storage import snapshots
+from coord.storage.files import FileGone
+from coord.storage.pinned_directories import PinnedDirectories
 from coord.storage.segments import Segment, read_records
 from coord.wire.log_entry import Batch
 
 
 def build_snapshot(
-    directory: Path, segments: list[Segment], expected: tuple[int, int], keep: int
+    directory: Path, segments: list[Segment], expected: tuple[int, int], keep: int, pinned: PinnedDirectories
 ) -> dict[str, int]:
     """Build the state at the end of `segments`, and save it if its zxid and fingerprint are `expected`.
-    Return the reply. Raises `StorageDamaged` or `StorageFailed`."""
+    Return the reply. Raises `DirectoryReplaced`, `StorageDamaged` or `StorageFailed`."""
     entries = 0
     with snapshots.prevent_purge(directory):  # the scrubber may purge concurrently
         machine = load_newest_snapshot(directory)
@@ -34,9 +36,12 @@ def build_snapshot(
             batch = Batch.decode(payload)
             machine.replay(batch)
             entries += len(batch)
+    if missing := pinned.check():  # Saving would recreate a directory that was deleted on purpose.
+        raise FileGone(Path(missing[0]), "the directory is missing")
     oldest = 0
     if (machine.zxid, machine.fingerprint) == expected:
         snapshots.save(directory, machine.zxid, machine.digest, machine.snapshot())
+        pinned.check()
         oldest = snapshots.purge(directory, keep)
     return {"zxid": machine.zxid, "fingerprint": machine.fingerprint, "entries": entries, "oldest": oldest}
 
@@ -44,7 +49,8 @@ def build_snapshot(
 def work(request: dict[str, Any]) -> dict[str, int]:
     segments = [Segment(Path(path), first, last) for path, first, last in request["segments"]]
     zxid, fingerprint = request["expected"]
-    return build_snapshot(Path(request["directory"]), segments, (zxid, fingerprint), request["keep"])
+    pinned = PinnedDirectories(request.get("inodes", {}))
+    return build_snapshot(Path(request["directory"]), segments, (zxid, fingerprint), request["keep"], pinned)
 
 
 if __name__ == "__main__":

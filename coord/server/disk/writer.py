@@ -48,6 +48,7 @@ from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
 from coord.storage.files import SyncObserver
 from coord.storage.log import Log, MemoryLog
+from coord.storage.pinned_directories import PinnedDirectories
 from coord.storage.segments import Segment
 from coord.wire.peer_messages import Install, Proposal
 from coord.zab.interfaces import Epochs, Fetch, WriteBatch
@@ -105,16 +106,19 @@ def write_task(
     task: WriteTask,
     save_members: Callable[[str], None] | None = None,
     activity: DiskActivity | None = None,
+    check_directories: Callable[[], object] = lambda: None,
 ) -> None:
     """Write the batch's parts in the order in which they must survive a crash, and sync them.
 
     A snapshot from the leader is also decoded into `WriteBatch.restored`. `save_members` saves the member
     list outside the data directory. The *extent* is the zxid up to which recovery must find data, and the
     *lineage* is a summary of past epochs that reveals diverged histories. `activity` is told of the progress
-    with a snapshot, which may take long on a healthy disk.
+    with a snapshot, which may take long on a healthy disk. `check_directories` is called before a file is
+    opened by name.
     """
     work = task.work
     if not task.only_appends:
+        check_directories()
         log.sync()  # a deferred sync comes first, because no other file may be ahead of the log
     if work.lineage is not None and directory is not None:
         metadata_files.save_lineage(directory, work.lineage.ends, work.lineage.tags)
@@ -126,9 +130,11 @@ def write_task(
         machine = work.restored = _install(log, directory, work.install, activity or DiskActivity())
         work.members = work.members or machine.members
     if work.proposals:
+        begins = isinstance(log, Log) and log.starts_new_segment
+        if begins:
+            check_directories()  # before the append, because closing the log would write its records
         for proposal in work.proposals:
             log.append(proposal.first_zxid, proposal.last_zxid, proposal.payload)
-        begins = isinstance(log, Log) and log.starts_new_segment
         if task.defer_sync and not begins and isinstance(log, Log):
             log.write()
         else:
@@ -189,6 +195,8 @@ class Disk(iteration.Disk, Protocol):
     """Returns whether all clients of this standalone server are writers, which wait for the disk anyway."""
     monitor: DiskMonitor
     """Detects that the disk hangs, once the server runs it."""
+    directories: PinnedDirectories
+    """Check them before you create or delete a file by name."""
 
     @property
     def is_responsive(self) -> bool:
@@ -232,6 +240,7 @@ class MemoryDisk:
         self.has_capacity = True
         self.is_responsive = True
         self.free_space = None
+        self.directories = PinnedDirectories()
         self.monitor = DiskMonitor()
         self.wake_loop: Callable[[], object] | None = None
         self.has_only_writers: Callable[[], bool] = lambda: False
@@ -293,6 +302,7 @@ class ThreadedDisk:
         alone: bool = False,
         stats: ServerStats | None = None,
         save_members: Callable[[str], None] | None = None,
+        directories: PinnedDirectories | None = None,
     ) -> None:
         """`clock` measures the writes in seconds, and `stats` records them. `alone` means a standalone
         server, which has no peers that could time out while it blocks. For `save_members`, see
@@ -301,6 +311,7 @@ class ThreadedDisk:
         self._clock = clock
         self._log = log
         self._directory = directory
+        self.directories = directories or PinnedDirectories()
         self._alone = alone
         self.has_only_writers: Callable[[], bool] = lambda: False
         self.busy = False
@@ -463,7 +474,7 @@ class ThreadedDisk:
     def _write_task(self, task: WriteTask) -> None:
         activity = self.monitor.log_writes
         with activity:
-            write_task(self._log, self._directory, task, self._save_members, activity)
+            write_task(self._log, self._directory, task, self._save_members, activity, self.directories.check)
 
     def _write_and_wake(self, writing: _InFlightWrite, wake: Callable[[], object]) -> None:
         self._write(writing)

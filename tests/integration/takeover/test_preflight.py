@@ -36,7 +36,7 @@ JAAS_FILES = {
     "kerberos": 'Server { a.Krb5LoginModule required keyTab="missing" principal="zookeeper/a@A.TEST"; };',
 }
 FOLLOWING = "following ZooKeeper until it stops"
-DOUBT = "check this before you stop ZooKeeper"
+WARNING = "check this before you stop ZooKeeper"
 
 
 class Host:
@@ -152,7 +152,7 @@ def test_only_another_programs_port_causes_a_warning(host, caplog, is_zookeepers
     with socket.create_server(("127.0.0.1", 0)) as listener:
         host.start_zookeeper(pass_fds=[listener.fileno()] * is_zookeepers)
         assert take_over(host.config(f"clientPort={listener.getsockname()[1]}"))
-    assert (DOUBT not in caplog.messages) == is_zookeepers
+    assert (WARNING not in caplog.messages) == is_zookeepers
 
 
 @pytest.mark.parametrize("other", ["b", "trial"])
@@ -160,7 +160,7 @@ def test_only_a_different_saved_member_list_causes_a_warning(host, tmp_path, cap
     own = "server.1=127.0.0.1:{}:{}".format(*free_ports(2))
     (tmp_path / "zoo.cfg.members").write_text(f"{own}\nserver.2={other}:1:2\nversion=100000003")
     assert take_over(host.config(own, "server.2=b:1:2"))
-    assert (DOUBT in caplog.messages) == (other == "trial")
+    assert (WARNING in caplog.messages) == (other == "trial")
 
 
 @pytest.mark.parametrize(
@@ -178,7 +178,7 @@ def test_the_refusal_gives_the_lines_for_a_jaas_file(host, caplog, options, vari
     config = host.config(*re.findall("`(.*?)`", message))
     assert take_over(config)
     assert "ann" in config.sasl.users
-    assert DOUBT not in caplog.messages
+    assert WARNING not in caplog.messages
 
 
 def test_the_refusal_gives_the_lines_that_map_principals(host):
@@ -211,7 +211,7 @@ def test_coord_may_get_the_jaas_file_from_a_variable(host):
 def test_a_takeover_continues_without_evidence_of_sasl(host, caplog, option, warns):
     host.start_zookeeper(option)
     assert take_over(host.config())
-    assert (DOUBT in caplog.messages) == warns
+    assert (WARNING in caplog.messages) == warns
 
 
 @pytest.mark.parametrize(
@@ -225,7 +225,7 @@ def test_a_takeover_continues_without_evidence_of_sasl(host, caplog, option, war
 def test_other_users_cause_a_warning(host, caplog, lines, reasons):
     host.start_zookeeper(f"-D{JAAS}=digest", "-Dzookeeper.superUser=ann")
     assert take_over(host.config(lines))
-    assert_doubts(caplog, reasons)
+    assert_warnings(caplog, reasons)
 
 
 @pytest.mark.parametrize(
@@ -248,10 +248,10 @@ def test_another_kerberos_environment_causes_a_warning(
         "-Dzookeeper.kerberos.removeHostFromPrincipal=false",
     )
     assert "SASL options" not in refusal(host.config(f"{JAAS}=kerberos", environment=variables))
-    assert_doubts(caplog, reasons)
+    assert_warnings(caplog, reasons)
 
 
-def assert_doubts(caplog, reasons):
-    doubts = [TextFormatter().format(record) for record in caplog.records if record.msg == DOUBT]
-    for reason, doubt in zip(reasons, doubts, strict=True):
-        assert reason in doubt
+def assert_warnings(caplog, reasons):
+    warnings = [TextFormatter().format(record) for record in caplog.records if record.msg == WARNING]
+    for reason, warning in zip(reasons, warnings, strict=True):
+        assert reason in warning

@@ -11,11 +11,12 @@ import trio
 from coord.limits import HUNG_DISK_SECONDS
 from coord.server.disk.disk_monitor import REPEAT_SECONDS, DiskActivity, DiskMonitor
 from coord.server.disk.writer import ThreadedDisk
-from coord.server.timers import WATERMARK_IDLE_SECONDS, save_watermark_periodically
+from coord.server.timers import WATERMARK_IDLE_SECONDS, _save_watermark, save_watermark_periodically
 from coord.state.machine import Machine
 from coord.storage import files
 from coord.storage.log import Log
 from coord.storage.metadata_files import COMMITTED
+from coord.storage.pinned_directories import PinnedDirectories
 from coord.wire.peer_messages import Install
 from coord.zab.configuration import Majority
 from coord.zab.interfaces import Epochs, WriteBatch
@@ -85,7 +86,7 @@ async def test_an_idle_member_keeps_testing_its_disk(tmp_path: Path, autojump_cl
     file = tmp_path / COMMITTED
     autojump_clock.autojump_threshold = 0.001
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(save_watermark_periodically, peer, tmp_path, DiskActivity())
+        nursery.start_soon(save_watermark_periodically, peer, tmp_path, DiskActivity(), PinnedDirectories())
         saved_at = []
         while len(saved_at) < 3:
             assert trio.current_time() < 1000 * WATERMARK_IDLE_SECONDS
@@ -95,3 +96,16 @@ async def test_an_idle_member_keeps_testing_its_disk(tmp_path: Path, autojump_cl
                 saved_at.append(trio.current_time())
         nursery.cancel_scope.cancel()
     assert saved_at[2] - saved_at[0] >= WATERMARK_IDLE_SECONDS
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+async def test_the_watermark_is_saved_only_in_the_members_own_directory(tmp_path: Path, is_replaced):
+    directory = tmp_path / "coord"
+    directory.mkdir()
+    pinned = PinnedDirectories()
+    with pinned.pin(directory):
+        if is_replaced:
+            directory.rmdir()
+            directory.mkdir()
+        await _save_watermark(directory, 5, DiskActivity(), pinned, sync=False)
+    assert (directory / COMMITTED).exists() != is_replaced

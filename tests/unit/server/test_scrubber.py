@@ -20,6 +20,7 @@ from coord.server.disk.reread_files import find_damaged
 from coord.server.server import Server
 from coord.storage import snapshots
 from coord.storage.log import Log
+from coord.storage.pinned_directories import PinnedDirectories
 
 CHUNKS = [b"alpha", b"b", b"gamma" * 5]
 
@@ -87,7 +88,7 @@ async def test_the_state_in_memory_replaces_damaged_files(tmp_path: Path) -> Non
     root = tmp_path / "coord"
     async with a_server(tmp_path) as server:
         await create(server, "/a")
-        save_state(server.replica.machine, root / "snapshots")
+        save_state(server.replica.machine, root / "snapshots", PinnedDirectories())
     async with a_server(tmp_path) as server:
         await create(server, "/b")
         rotten = snapshots.paths_after(root / "snapshots", 0)[0], sorted((root / "log").iterdir())[0]

@@ -31,6 +31,7 @@ from coord.state.machine import Machine
 from coord.storage import snapshots
 from coord.storage.files import StorageDamaged, delete_files
 from coord.storage.log import Log
+from coord.storage.pinned_directories import PinnedDirectories
 from coord.wire.log_entry import Batch
 from coord.wire.peer_messages import Append, Install, NewEpoch, NewLeader, Proposal
 from coord.wire.records import ACL, CreateRequest, CreateSessionRequest, Id, Op
@@ -185,7 +186,9 @@ def test_s05_a_snapshot_holds_the_state_at_its_label_and_nothing_else(root: Path
         segments = log.closed_segments()
         do(WriteBatch(2, proposals=proposals(zxids(1, 7, 9))), False)
         expected = zxid(1, 6), state(zxids(1, 1, 6)).fingerprint
-        made = build_snapshot(root / "coord" / "snapshots", segments, expected, keep=1)
+        made = build_snapshot(
+            root / "coord" / "snapshots", segments, expected, keep=1, pinned=PinnedDirectories()
+        )
     assert (made["zxid"], made["fingerprint"]) == expected
     assert made["oldest"] == zxid(1, 6)
     with started(root) as recovered:
@@ -201,7 +204,9 @@ def test_an_unexpected_snapshot_replaces_no_other(root: Path) -> None:
     with disk(root) as do:
         do(WriteBatch(1, proposals=proposals(zxids(1, 4, 6))), True)
         segments = Log.open(root / "coord" / "log").closed_segments()
-    made = build_snapshot(root / "coord" / "snapshots", segments, (zxid(1, 6), 1), keep=1)
+    made = build_snapshot(
+        root / "coord" / "snapshots", segments, (zxid(1, 6), 1), keep=1, pinned=PinnedDirectories()
+    )
     assert made["zxid"] == zxid(1, 6)
     assert made["oldest"] == 0
     assert older.exists()

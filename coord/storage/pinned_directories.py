@@ -7,7 +7,7 @@ replacement, it would append to the former directory, and create and delete file
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -39,10 +39,15 @@ class PinnedDirectories:
         finally:
             os.close(fd)
 
+    def forget(self, paths: Iterable[str]) -> None:
+        """Stop checking these paths, because the server itself is going to recreate them."""
+        for path in paths:
+            del self.inodes[path]
+
     def check(self) -> list[str]:
         """Raise `DirectoryReplaced`, or else return the paths that are missing. It blocks if a disk hangs."""
         missing = []
-        for path, pinned in self.inodes.items():
+        for path, pinned in self.inodes.copy().items():  # Another thread may call `forget`.
             try:
                 current = _inode_of(path)
             except FileNotFoundError:

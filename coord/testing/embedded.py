@@ -275,8 +275,9 @@ def make_config(*, tick_time: Duration, **settings: Any) -> Config:
         "extended_types_enabled": True,
         "four_letter_whitelist": frozenset({"*"}),
     }
-    if isinstance(settings.get("data_dir"), str):
-        settings["data_dir"] = Path(settings["data_dir"])
+    for name in ("data_dir", "data_log_dir"):
+        if settings.get(name) is not None:
+            settings[name] = Path(settings[name]).absolute()  # The program may change its working directory.
     for name in ("min_session_timeout", "max_session_timeout"):
         if name in settings:
             options[f"{name}_ms"] = max(1, round(seconds_of(settings.pop(name)) * 1000))

@@ -233,6 +233,8 @@ class Scrubber:
     async def _save(self, min_zxid: int) -> int:
         """Save the in-memory state once it has reached `min_zxid`, the end of the damaged segments, which may
         not be committed yet. Return the snapshot's zxid, or 0 on failure."""
+        # The snapshot recreates a missing directory, and may then be the only copy of the data.
+        self._disk.directories.forget(await in_thread(self._disk.directories.check))
         try:
             with trio.fail_after(DURABLE_TIMEOUT_SECONDS):
                 while not (self._replica.is_consistent and self._is_durable(min_zxid)):

@@ -123,3 +123,16 @@ def test_a_child_process_leaves_another_directory_alone(tmp_path, module):
     with pytest.raises(ProcessFailed, match="was replaced"):
         trio.run(run_module, f"coord.server.disk.{module}", request)
     assert contents(tmp_path) == before
+
+
+async def test_an_embedded_server_keeps_a_relative_directory_after_chdir(tmp_path, monkeypatch):
+    (tmp_path / "other" / "data" / "coord").mkdir(parents=True)
+    monkeypatch.chdir(tmp_path)
+    async with (
+        embedded_server(data_dir="data", snap_count=20) as server,
+        coord.connect(server.connect_string) as zk,
+    ):
+        monkeypatch.chdir("other")
+        for _ in range(50):
+            await zk.set("/", b"")
+    assert not contents(tmp_path / "other")

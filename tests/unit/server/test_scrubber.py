@@ -125,3 +125,14 @@ async def test_a_failing_fork_does_not_harm_the_server() -> None:
     with pytest.raises(ProcessFailed, match="no more"):
         await ForkedProcess(fail).result()
     assert await ForkedProcess(lambda: [1, "a"]).result() == [1, "a"]
+
+
+@pytest.mark.slow
+async def test_a_directory_that_the_scrubber_recreates_does_not_count_as_replaced(tmp_path: Path) -> None:
+    async with a_server(tmp_path) as server:
+        await create(server, "/a")
+        (tmp_path / "coord").rename(tmp_path / "moved")
+        server.scrubber.request_snapshot()
+        assert await server.scrubber.scrub()
+    async with a_server(tmp_path) as server:
+        assert "/a" in server.replica.machine.tree.nodes

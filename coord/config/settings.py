@@ -119,7 +119,7 @@ class Config:
     tick_time_ms: int = TICK_TIME_MS
     """The basic unit of time. By default, session timeouts are 2 to 20 ticks."""
     init_limit: int = 10
-    """How many ticks a follower may take to synchronize with the leader."""
+    """How many ticks a follower may be unresponsive while it catches up. The total time is not limited."""
     sync_limit: int = 5
     """Unused, because a slow follower does not delay the others."""
     heartbeat_ms: int = -1

@@ -49,6 +49,7 @@ ROOT = Path(__file__).parents[3]
 DOCS = ROOT / "docs"
 PAGES = sorted(file for file in DOCS.rglob("*.md") if "_build" not in file.parts)
 DESIGN_INDEX = DOCS / "design" / "index.md"
+INDEXES = [page for page in PAGES if "```{toctree}" in page.read_text(encoding="utf-8")]
 NOT_RUN_MAX = 4
 DRAWN = "mermaid"
 """These diagrams are rendered when the site is built, which warns of invalid ones."""
@@ -306,26 +307,36 @@ def test_the_generated_reference_is_current(name: str) -> None:
     assert page == reference_pages.current_text(name), "run: python -m docs.reference_pages"
 
 
-@pytest.mark.parametrize("index", [DOCS / "index.md", DESIGN_INDEX], ids=name_of)
-def test_the_table_of_contents_lists_every_page(index: Path) -> None:
+@pytest.mark.parametrize("index", INDEXES, ids=name_of)
+def test_a_table_of_contents_matches_its_toctrees(index: Path) -> None:
     """A Git host shows a toctree as raw text, so a visible list repeats its pages, in the same order."""
     text = text_of(index)
-    links = re.findall(r"^- \[(.+)\]\((\S+\.md)\)$", text, re.MULTILINE)
-    listed = [index.parent / target for _, target in links]
-    assert sorted(listed) == [page for page in PAGES if index_of(page) == index]
-
+    entries = entries_of(index)
+    listed = [page for _, page in entries]
     toctrees = "".join(block.text for block in blocks(text) if block.language == "{toctree}")
     assert listed == [index.parent / f"{name}.md" for name in toctrees.split() if "*" not in name]
 
-    for (title, _), page in zip(links, listed, strict=True):
+    for title, page in entries:
         assert page == DESIGN_INDEX or f"# {title}" in text_of(page).splitlines(), page
 
 
-def index_of(page: Path) -> Path | None:
-    """Return the page whose table of contents must list `page`."""
-    if page.parent == DESIGN_INDEX.parent and page != DESIGN_INDEX:
-        return DESIGN_INDEX
-    return None if page == DOCS / "index.md" else DOCS / "index.md"
+def test_the_tables_of_contents_list_every_page_once() -> None:
+    assert sorted(pages_from(DOCS / "index.md")) == PAGES
+    assert sorted(pages_from(DESIGN_INDEX)) == sorted(DESIGN_INDEX.parent.glob("*.md"))
+
+
+def entries_of(index: Path) -> list[tuple[str, Path]]:
+    """Return the title and the page of each entry in a table of contents."""
+    links = re.findall(r"^- \[(.+)\]\((\S+\.md)\)$", text_of(index), re.MULTILINE)
+    return [(title, index.parent / target) for title, target in links]
+
+
+def pages_from(page: Path) -> Iterator[Path]:
+    """Yield `page` and all pages that are nested below it."""
+    yield page
+    if page in INDEXES:
+        for _, child in entries_of(page):
+            yield from pages_from(child)
 
 
 def test_every_key_of_zoo_cfg_has_a_meaning() -> None:

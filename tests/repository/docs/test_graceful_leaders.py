@@ -1,0 +1,37 @@
+"""The manual's leaders for threads finish their piece of work after SIGTERM."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.repository.docs.documents import ROOT, blocks
+from tests.support.servers import Flavour, ServerProcess
+from tests.support.waiting import WAIT_SECONDS
+
+INTERRUPTED_SIDE_EFFECT = """
+import signal
+import threading
+
+
+def side_effect(term):
+    print("side effect")
+    if not term.stopping:
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+        term.wait_stopping()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("page", "name"), [("elections.md", "leader_threads.py"), ("shutdown.md", "graceful_leader.py")]
+)
+def test_sigterm_between_two_side_effects_does_not_skip_the_second(page, name, tmp_path):
+    text = (ROOT / "docs" / "howto" / page).read_text(encoding="utf-8")
+    [example] = [block.text for block in blocks(text) if block.caption == name]
+    assert "term.ensure(" in example
+    program = INTERRUPTED_SIDE_EFFECT + example.replace("time.sleep(0.5)", "side_effect(term)")
+    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server:
+        command = [sys.executable, "-c", program.replace("127.0.0.1:2181", server.hosts)]
+        output = subprocess.check_output(command, cwd=ROOT, text=True, timeout=WAIT_SECONDS)
+    assert output.splitlines() == ["leading", "side effect", "side effect", "stepping down"]

@@ -22,7 +22,7 @@ import trio
 
 from coord.bridge.calls import TooSlowError
 from coord.bridge.portal import Portal, default_portal
-from coord.internal.values import Duration, seconds_of
+from coord.internal.values import Duration, checked_seconds
 
 
 class Cancelled(BaseException):
@@ -106,12 +106,12 @@ def fail_after(seconds: Duration) -> AbstractContextManager[Timeout]:
 
     It applies only to calls to coord in this thread, not to other code in the block.
     """
-    return Timeout(seconds_of(seconds), fails=True)
+    return Timeout(checked_seconds(seconds), fails=True)
 
 
 def move_on_after(seconds: Duration) -> Timeout:
     """Like `fail_after`, but the block ends without an error, and sets `cancelled_caught` on the result."""
-    return Timeout(seconds_of(seconds), fails=False)
+    return Timeout(checked_seconds(seconds), fails=False)
 
 
 def has_deadline() -> bool:

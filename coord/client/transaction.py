@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
-from coord.client.protocol.calls import Call
+from coord.client.protocol.calls import Call, operation_error
 from coord.client.protocol.requests import (
     Chroot,
     CreateOptions,
@@ -24,7 +24,7 @@ from coord.client.protocol.requests import (
     checked_server_path,
     create_request,
 )
-from coord.errors import CoordError, ErrorCode, RequestFailed, RolledBack, error_of
+from coord.errors import CoordError, ErrorCode, RequestFailed, RolledBack
 from coord.internal.usage_hints import AsyncWithOnly
 from coord.internal.values import Duration
 from coord.wire.records import (
@@ -166,7 +166,7 @@ class Transaction(AsyncWithOnly):
             if code in (ErrorCode.OK, ErrorCode.RUNTIME_INCONSISTENCY):
                 errors.append(RolledBack(path=operation.path, operation=operation.name))
             else:
-                failure = error_of(code, path=operation.path, operation=operation.name)
+                failure = operation_error(operation.op, code, path=operation.path, operation=operation.name)
                 errors.append(failure)
         if isinstance(failure, RequestFailed):
             failure.results = tuple(errors)

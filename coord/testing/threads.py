@@ -19,7 +19,7 @@ from trio.testing import MockClock
 import coord
 from coord.bridge.calls import CallFuture
 from coord.bridge.portal import Portal, as_default
-from coord.internal.values import Duration, seconds_of
+from coord.internal.values import Duration, checked_seconds
 from coord.testing.embedded import EmbeddedServer, embedded_server, lose_grants, session_id_of
 from coord.testing.ensemble import EmbeddedEnsemble, EmbeddedMember, embedded_ensemble
 from coord.testing.faults import HOST, Partition
@@ -186,7 +186,7 @@ class EnsembleHandle(_Controls):
     def wait_leader(self, timeout: Duration = LEADER_SECONDS) -> MemberHandle:
         """Wait for a leader whose followers are ready, and return it. Raises `TimeoutError` after `timeout`
         seconds, because without a majority there is no leader."""
-        return self.members[self._within(seconds_of(timeout), self._inner.wait_leader).id - 1]
+        return self.members[self._within(checked_seconds(timeout), self._inner.wait_leader).id - 1]
 
     def expire_session(self, client: object) -> None:
         """Like `ServerHandle.expire_session`. On return, every member that is ready has applied it. Raises
@@ -197,7 +197,7 @@ class EnsembleHandle(_Controls):
 
     def kill_leader(self, timeout: Duration = LEADER_SECONDS) -> MemberHandle:
         """Kill and return the leader, which can be started again. Raises `TimeoutError` if there is none."""
-        return self.members[self._within(seconds_of(timeout), self._inner.kill_leader).id - 1]
+        return self.members[self._within(checked_seconds(timeout), self._inner.kill_leader).id - 1]
 
     def partition(self, *members: MemberHandle | int) -> Partition:
         """Cut these members (given as objects or ids) off from the others until `heal`. Clients still reach

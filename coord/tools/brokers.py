@@ -14,7 +14,7 @@ from coord.recipes import Broker, BrokerRegistry, ClusterReport, Topics
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.records import CONTROLLER_EPOCH, decode_epoch
 from coord.tools.command_io import Output
-from coord.tools.formats import printable
+from coord.tools.formats import counted, printable
 from coord.tools.results import long_json
 
 UNHEALTHY = 1
@@ -70,7 +70,7 @@ class Summary:
         controller = "no controller" if report.controller is None else f"controller {report.controller}"
         if self.epoch is not None:
             controller += f" (epoch {self.epoch})"
-        sizes = f"{len(report.view.topics)} topics, {len(report.partitions)} partitions"
+        sizes = f"{counted(len(report.view.topics), 'topic')}, {counted(len(report.partitions), 'partition')}"
         leaderless = report.view.leaderless
         unlisted = set(report.under_replicated).difference(leaderless)
         lists: dict[str, Sequence[object]] = {
@@ -80,7 +80,7 @@ class Summary:
             "without a leader": leaderless,
         }
         lines = [printable(f"{title}: {_first_of(keys)}") for title, keys in lists.items() if keys]
-        return "\n".join([f"{self.brokers} brokers, {controller}, {sizes}", *lines])
+        return "\n".join([f"{counted(self.brokers, 'broker')}, {controller}, {sizes}", *lines])
 
     def json(self) -> dict[str, Any]:
         report = self.report

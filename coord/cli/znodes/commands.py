@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from coord import Client, NoAuth, NoNode, Unimplemented, Watch
+from coord import Client, NoAuth, NoNode, Watch
 from coord.tools.command_io import Content, Output
 from coord.tools.results import (
     AclResult,
@@ -25,7 +25,6 @@ from coord.tools.server_queries import is_member_list
 from coord.wire.paths import parent_of
 from coord.wire.records import ACL
 
-NO_TTL: Final = "TTL znodes are disabled on the server; set extendedTypesEnabled=true in its zoo.cfg"
 NAMES_PER_PAGE: Final = 10_000
 
 
@@ -59,8 +58,6 @@ async def create(
         raise NoNode(
             f"{missing_parent_message(path)}; -p creates it", path=path, operation="create"
         ) from None
-    except Unimplemented:
-        raise Unimplemented(NO_TTL if ttl_ms else "", path=path, operation="create") from None
     out(PathResult(created))
 
 

@@ -15,11 +15,13 @@ from struct import Struct
 from typing import Any, ClassVar, Final, NamedTuple, Self
 
 from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver
-from coord.errors import CoordError, ErrorCode, error_of
+from coord.errors import CoordError, ErrorCode, NoNode, Unimplemented, error_of
 from coord.wire.frames import pack_frame
+from coord.wire.paths import parent_of
 from coord.wire.records import REPLY_HEADER_BYTES, AuthPacket, Op, QuickDataclass, RequestHeader, Xid
 
 NO_PASSWORD: Final = bytes(16)
+NO_TTL: Final = "TTL znodes are disabled on the server; set extendedTypesEnabled=true in its zoo.cfg"
 _FAILED_OPERATION: Final = Struct(">i").pack(Op.ERROR)  # how the reply to a failed transaction begins
 
 
@@ -140,8 +142,24 @@ def reply_of(call: Call) -> bytes:
     if call.error is None:
         return call.reply
     if isinstance(call.error, int):
-        raise error_of(call.error, path=call.path, operation=call.operation)
+        raise _reply_error(call, call.error)
     raise call.error
+
+
+def _reply_error(call: Call, code: int) -> CoordError:
+    if code == ErrorCode.NO_NODE and call.operation == "create":
+        parent = parent_of(call.path)
+        missing = "the client's chroot" if parent == "/" else f"its parent {parent}"
+        why = f"{missing} does not exist: create it first, or pass make_parents=True"
+        return NoNode(why, path=call.path, operation=call.operation)
+    return operation_error(call.op, code, path=call.path, operation=call.operation)
+
+
+def operation_error(op: int, code: int, *, path: str, operation: str) -> CoordError:
+    """Return the exception for the error `code` of the operation `op`, which may be part of a transaction."""
+    if code == ErrorCode.UNIMPLEMENTED and op == Op.CREATE_TTL:
+        return Unimplemented(NO_TTL, path=path, operation=operation)
+    return error_of(code, path=path, operation=operation)
 
 
 class WatchFired(NamedTuple):

@@ -33,7 +33,7 @@ import trio
 
 from coord import Client, ConnectionLost, CoordError, SessionState
 from coord.internal.urgent_warning import warn
-from coord.internal.values import Duration, seconds_of
+from coord.internal.values import Duration, checked_seconds
 from coord.recipes.base.attempts import one_attempt, wait_for_others
 
 T = TypeVar("T")
@@ -91,8 +91,8 @@ async def _try_describe(describe: Describe) -> str:
 
 
 def timeout_seconds(timeout: Duration | None) -> float:
-    """Convert a `timeout` argument to seconds, with `math.inf` for no limit. It is not validated."""
-    return math.inf if timeout is None or timeout == -1 else seconds_of(timeout)
+    """Convert a `timeout` argument to seconds, with `math.inf` for no limit. Its range is not checked."""
+    return math.inf if timeout is None or timeout == -1 else checked_seconds(timeout)
 
 
 def checked_timeout(timeout: Duration | None) -> float:

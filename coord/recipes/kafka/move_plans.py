@@ -120,8 +120,9 @@ class _Planner:
                 return broker
         free = [broker for broker in self._destinations if broker not in replicas]
         if not free:
+            noun = "replica" if replication == 1 else "replicas"
             raise ValueError(
-                f"{self._keys[index]} needs {replication} replicas, but the only registered brokers that "
+                f"{self._keys[index]} needs {replication} {noun}, but the only registered brokers that "
                 f"are not drained are {sorted(self._destinations)}: start another broker first"
             )
         return min(free, key=lambda broker: used.count(self._rack[broker]))

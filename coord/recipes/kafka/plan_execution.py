@@ -62,7 +62,8 @@ class PlanExecution:
 
     @property
     def progress(self) -> str:
-        return f"submitted {len(self._submitted)} of {self._total} moves"
+        noun = "move" if self._total == 1 else "moves"
+        return f"submitted {len(self._submitted)} of {self._total} {noun}"
 
     async def run(self, limit: WaitLimit) -> list[Move]:
         """Submit all moves, and return those that were skipped."""
@@ -120,7 +121,8 @@ class PlanExecution:
         return self._obstacle not in ("", previous)
 
     async def _reason(self) -> str:
-        left = f"{len(self._remaining)} of its moves are left"
+        verb = "is" if len(self._remaining) == 1 else "are"
+        left = f"{len(self._remaining)} of its moves {verb} left"
         if self._obstacle:
             return f"{left}, and it is waiting for {self._obstacle}"
         active = self._requested.keys() - self._idle

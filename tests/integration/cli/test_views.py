@@ -203,7 +203,7 @@ async def test_brokers_and_leaderless_partitions() -> None:
         first, second, summary = map(str, out.lines[-3:])
         assert re.match(r" +1  rack rack1 +leads 1 +epoch \d+  PLAINTEXT://host1:9092  controller\Z", first)
         assert "controller" not in second
-        assert summary == "2 brokers, controller 1 (epoch 1), 1 topics, 2 partitions"
+        assert summary == "2 brokers, controller 1 (epoch 1), 1 topic, 2 partitions"
         assert out.results[-1].json()["leaderless"] == []
         nursery.cancel_scope.cancel()
 

@@ -499,3 +499,14 @@ async def test_an_operator_on_a_lagging_member_sees_earlier_changes(check):
             await Topics(zk).reassign({ORDERS: [2]})
             nursery.start_soon(check, Topics(behind))
             await trio.sleep(0.2)  # the duration of the lag
+
+
+async def test_messages_use_the_singular_for_one_replica_or_move(zk):
+    async with brokers(zk, 1, 2), controlled(zk) as topics:
+        await topics.create("orders", {0: [1], 1: [1]})
+        await until_led(topics, 1, *orders(1))
+        with pytest.raises(ValueError, match="needs 1 replica,"):
+            await topics.plan_moves(drain=[1, 2])
+        plan = [Move(key, (1,), (2,)) for key in orders(0, 1)]
+        with pytest.raises(trio.TooSlowError, match="1 of its moves is left"):
+            await topics.execute_plan(plan, batch_size=1, timeout=0)

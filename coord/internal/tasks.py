@@ -12,6 +12,10 @@ import trio
 T = TypeVar("T")
 R = TypeVar("R")
 
+UNWIND_SECONDS: Final = 0.1
+"""After a client has ended, a wait without a request or a one-shot watch raises this much later. An
+enclosing block that fails can then cancel it first, so that no nursery turns that error into a group."""
+
 _failure_listeners: Final[dict[trio.lowlevel.Task, Callable[[Exception], None]]] = {}
 """The listeners of `on_background_failure`, by the task that has entered it."""
 

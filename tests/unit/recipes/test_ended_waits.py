@@ -62,10 +62,12 @@ async def test_a_loop_over_a_configuration_gets_the_last_value_and_ends(zk):
 
 async def test_the_end_of_a_configuration_does_not_restart_held_for(autojump_clock):
     config = LiveConfig("/a", 1)
+    state = {"is_ready": True}
     began = trio.current_time()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(partial(config.wait_value, bool, held_for=3))
+        nursery.start_soon(partial(config.wait_value, lambda _: state["is_ready"], held_for=3))
         await trio.sleep(2)
+        state.clear()  # The condition must not be called again.
         config.end(trio.ClosedResourceError())
     assert trio.current_time() - began == pytest.approx(3)
 

@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from coord import Client, NoNode
-from coord.recipes import Broker, BrokerRegistry, ClusterReport, Topics
+from coord.recipes import Broker, BrokerRegistry, ClusterReport
 from coord.recipes.errors import BadRecord
+from coord.recipes.kafka.inspection import diagnose_after_sync
 from coord.recipes.kafka.records import CONTROLLER_EPOCH, decode_epoch
 from coord.tools.command_io import Output
 from coord.tools.formats import counted, printable
@@ -64,6 +65,7 @@ class Summary:
     brokers: int
     report: ClusterReport
     epoch: int | None
+    advice: Sequence[str] = ()
 
     def text(self) -> str:
         report = self.report
@@ -80,6 +82,7 @@ class Summary:
             "without a leader": leaderless,
         }
         lines = [printable(f"{title}: {_first_of(keys)}") for title, keys in lists.items() if keys]
+        lines += map(printable, self.advice[:PARTITIONS_SHOWN])
         return "\n".join([f"{counted(self.brokers, 'broker')}, {controller}, {sizes}", *lines])
 
     def json(self) -> dict[str, Any]:
@@ -109,10 +112,11 @@ async def list_brokers(zk: Client, out: Output, chroot: str = "") -> int:
     """Print a line for each broker below `chroot`, and then a summary. Return the exit code."""
     chroot = chroot.rstrip("/")
     brokers = await BrokerRegistry(zk, chroot).brokers()
-    report = await Topics(zk, chroot).describe()
+    report, diagnoses = await diagnose_after_sync(zk, chroot)
+    advice = [f"{key}: {diagnosis.explain()}" for key, diagnosis in diagnoses.items()]
     for broker in brokers.values():
         out(BrokerLine(broker, len(report.view.led_by(broker.id)), broker.id == report.controller))
-    out(Summary(len(brokers), report, await _read_controller_epoch(zk, chroot)))
+    out(Summary(len(brokers), report, await _read_controller_epoch(zk, chroot), advice))
     return 0 if report.controller is not None and not report.view.leaderless else UNHEALTHY
 
 

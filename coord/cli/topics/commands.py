@@ -21,7 +21,7 @@ from coord.cli.topics.results import (
 from coord.recipes import BrokerRegistry, ClusterReport, Move, TopicPartition, Topics, WrongCluster
 from coord.recipes.base.names import stripped_path
 from coord.recipes.base.timeouts import NO_LIMIT, WaitLimit
-from coord.recipes.kafka.inspection import Inspector, targets_of
+from coord.recipes.kafka.inspection import Inspector, diagnose_after_sync, targets_of
 from coord.recipes.kafka.plan_execution import PlanExecution
 from coord.recipes.kafka.records import CLUSTER_ID, Replicas, check_topic, deletion_marker_path
 from coord.recipes.kafka.reports import DiskReport, name_brokers, topics_command
@@ -233,7 +233,8 @@ async def _preview_election(topics: Topics, out: Output, election: UncleanElecti
     if await _inspector(topics).kafka_is_controller():
         raise ExitWith(FAILED, REFUSED_BY_KAFKA)
     key = election.which
-    report = await topics.describe([key.topic])
+    check_topic(key.topic)
+    report, diagnoses = await diagnose_after_sync(topics.zk, topics.chroot, [key.topic])
     for subject, problem in report.problems:
         if subject in (key.topic, str(key)):
             out(ProblemLine(subject, problem))
@@ -244,6 +245,8 @@ async def _preview_election(topics: Topics, out: Output, election: UncleanElecti
         out(Note(f"this election appends the partition {key} to its topic"))
         return election.broker
     out(PartitionLine(key, partition))
+    if election.leader_epoch is None and key in diagnoses and diagnoses[key].electable:
+        raise ExitWith(FAILED, election.explain_unnecessary(diagnoses[key].electable))
     disks = await _inspector(topics).describe_disks(key, report.view.topics[key.topic])
     live = await _inspector(topics).live_brokers()
     try:

@@ -10,8 +10,9 @@ Start with `brokers`, and then read `controller`. The modules serve four kinds o
   `standby` keeps that cache between terms.
   `partition_rules` has its algorithms. `partition_leaders`, `reassignments`, `topic_deletion` and
   `controller_requests` do its work, in `batches`. `refusals`, `decision_log` and `partition_counts` report.
-- An operator: `topics` and `operations` are the API. `inspection` makes the `reports`. `move_plans`,
-  `leader_balance`, `plan_execution` and `pending_moves` move replicas, and `unclean_election` repairs a
-  partition. `recovery` rebuilds lost metadata from `inventories`, as `recovery_plans` decides.
+- An operator: `topics` and `operations` are the API. `inspection` makes the `reports`, with the `diagnoses`
+  of offline partitions. `move_plans`, `leader_balance`, `plan_execution` and `pending_moves` move replicas,
+  and `unclean_election` repairs a partition. `recovery` rebuilds lost metadata from `inventories`, as
+  `recovery_plans` decides.
 - The stored format: `records` and `removals` define it, `size_limits` bounds it, and `damage` checks it.
 """

@@ -28,6 +28,9 @@ OPERATION_BYTES: Final = 200
 DEPARTURE_BYTES: Final = 33
 """How much a partition's state grows at most for a replica that has left the ISR."""
 
+COMPLETE_SINCE_BYTES: Final = 51
+"""How much the field `complete_since` adds to a partition's state at most."""
+
 
 def split(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
     return (items[start : start + size] for start in range(0, len(items), size))

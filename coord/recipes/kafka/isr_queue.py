@@ -19,7 +19,7 @@ import trio
 from coord import BadVersion, RequestTooLarge
 from coord.internal.retry import Retry
 from coord.recipes.errors import BadRecord
-from coord.recipes.kafka.batches import DEPARTURE_BYTES, BatchLimit, first_batch
+from coord.recipes.kafka.batches import COMPLETE_SINCE_BYTES, DEPARTURE_BYTES, BatchLimit, first_batch
 from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter, LeaderGrant, PendingChange
 from coord.recipes.kafka.records import PartitionState, TopicPartition
 from coord.recipes.kafka.refusals import REFUSALS
@@ -30,7 +30,8 @@ follower that catches up with one partition after another would cause a batch fo
 
 
 class IsrQueue:
-    def __init__(self, writer: IsrWriter) -> None:
+    def __init__(self, writer: IsrWriter, min_in_sync: int = 1) -> None:
+        self._field_bytes = COMPLETE_SINCE_BYTES if min_in_sync > 1 else 0
         self._writer = writer
         self._waiting: OrderedDict[PendingChange, trio.Event] = OrderedDict()
         """The changes, oldest first. An event is set when its change has ended or has become the oldest."""
@@ -73,7 +74,7 @@ class IsrQueue:
         """The notification repeats the topic's name."""
         assert pending.grant is not None
         path_bytes = len(self._writer.path_of(pending.change)) + len(pending.change.which.topic)
-        return path_bytes + DEPARTURE_BYTES * pending.grant.follower_count
+        return path_bytes + self._field_bytes + DEPARTURE_BYTES * pending.grant.follower_count
 
     async def _write_batch(self) -> None:
         batch = first_batch(islice(self._next_changes(), self._limit.items), self._variable_bytes)

@@ -5,7 +5,7 @@ Each view has its own dictionaries, in the order of topic names and partition nu
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
@@ -23,7 +23,7 @@ from coord.recipes.kafka.records import (
     TopicRecord,
     decode_errors,
 )
-from coord.recipes.kafka.topic_cache import TopicCache, watch_topics
+from coord.recipes.kafka.topic_cache import StoredState, TopicCache, watch_topics
 from coord.recipes.kafka.views import TopicsView, confirm_view, decode_or_none
 
 K = TypeVar("K", str, TopicPartition)
@@ -32,12 +32,20 @@ V = TypeVar("V")
 
 async def read_view(zk: Client, chroot: str, only: Iterable[str] | None = None) -> TopicsView:
     """Read all topics, or `only` those named, which must be valid names."""
+    view, _ = await read_view_and_states(zk, chroot, only)
+    return view
+
+
+async def read_view_and_states(
+    zk: Client, chroot: str, only: Iterable[str] | None
+) -> tuple[TopicsView, Mapping[TopicPartition, StoredState]]:
+    """Like `read_view`, but also return the stored states, which have the departures."""
     cache = TopicCache(zk, chroot)
     if only is not None:
         cache.load_only(only)
     builder = _ViewBuilder(cache)
     await builder.update()
-    return builder.view(await _read_errors(zk, chroot))
+    return builder.view(await _read_errors(zk, chroot)), cache.states
 
 
 @asynccontextmanager

@@ -29,7 +29,7 @@ from coord.recipes.kafka.records import (
     TopicPartition,
     TopicRecord,
     decode_epoch,
-    decode_state_and_departures,
+    decode_state_node,
     decode_topic,
     encode_state,
     encode_topic,
@@ -85,11 +85,14 @@ class UncleanElection:
         if state.leader in live:
             raise ValueError(f"{self.which} is not offline: broker {state.leader} leads it")
         if in_sync := [broker for broker in state.isr if broker in live]:
-            raise ValueError(
-                f"{self.which} needs no unclean election: the controller can elect {name_brokers(in_sync)} "
-                "without losing writes"
-            )
+            raise ValueError(self.explain_unnecessary(in_sync))
         return self._live_replica(replicas, live), state.leader_epoch + 1
+
+    def explain_unnecessary(self, electable: Collection[int]) -> str:
+        return (
+            f"{self.which} needs no unclean election: the controller can elect {name_brokers(electable)} "
+            "without losing writes"
+        )
 
     def _live_replica(self, replicas: Replicas, live: Collection[int]) -> int:
         candidates = [broker for broker in replicas if broker in live]
@@ -146,7 +149,7 @@ def decode_old_state(which: TopicPartition, node: Reading) -> tuple[PartitionSta
     the members of its ISR, which the election removes."""
     if isinstance(node, Node):
         with suppress(BadRecord):
-            state, departures = decode_state_and_departures(*which, node)
+            state, departures, _ = decode_state_node(*which, node)
             return state, departures_after(state, node.stat.mzxid, departures, isr=())
     return None, ()
 

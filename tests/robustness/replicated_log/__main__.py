@@ -9,6 +9,7 @@ Synopsis::
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --bug no-caught-up
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --metadata
     PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --disks
+    PYTHONHASHSEED=0 python -m tests.robustness.replicated_log --eligible
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from collections import Counter
 
 from demos._runner import CheckFailed
 from tests.robustness.replicated_log.disk_model import DiskRun, UnprotectedRun
+from tests.robustness.replicated_log.eligible_model import EligibleRun, MixedRun
 from tests.robustness.replicated_log.metadata_model import MetadataRun
 from tests.robustness.replicated_log.model import ModelRun, Program
 from tests.robustness.replicated_log.planted_bugs import BUGS, CLEANUP_BUGS, program_with
@@ -36,6 +38,8 @@ def main() -> int:
     for option, run_class, description in [
         ("--metadata", MetadataRun, "lose, restore and damage the metadata"),
         ("--disks", DiskRun, "replace disks"),
+        ("--eligible", EligibleRun, "like --disks, but all brokers register min_in_sync=2"),
+        ("--mixed-minimums", MixedRun, "like --eligible, but each start chooses a min_in_sync from 1 to 3"),
         (
             "--unnamed-disks",
             UnprotectedRun,

@@ -56,10 +56,15 @@ class DiskCluster(Cluster):
         """The entries whose only copy was on a replaced disk."""
         self._race_probability = 0
 
+    def choose_minimum(self) -> int:
+        """Return `min_in_sync` for a broker that is starting."""
+        return 1
+
     async def _run_broker(self, process: Process, zk: coord.Client) -> None:
         disk = self._disks[process.id]
         info = BrokerInfo(process.id, [("PLAINTEXT", "broker", process.id)])
-        registration = BrokerRegistry(zk).register(info, disk_id=disk.id if self.names_disks else None)
+        disk_id = disk.id if self.names_disks else None
+        registration = BrokerRegistry(zk).register(info, disk_id=disk_id, min_in_sync=self.choose_minimum())
         async with registration as process.me, trio.open_nursery() as process.handlers:
             process.broker = self._program.broker(zk, process.me, partial(self.send, process), disk.logs)
             process.handlers.start_soon(self._campaign, zk, process.id)

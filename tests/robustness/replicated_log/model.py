@@ -45,6 +45,7 @@ from recipes import (
     BrokerRegistry,
     Controller,
     Listener,
+    NotEnoughReplicas,
     Registration,
     Term,
     TopicPartition,
@@ -230,6 +231,8 @@ class Cluster:
             replies.send_nowait(await receiver.broker.handle(request))
         except RequestFailed as error:
             replies.send_nowait(error)
+        except NotEnoughReplicas as error:  # The demo's broker expects no `min_in_sync`.
+            replies.send_nowait(RequestFailed(str(error)))
 
     async def _travel(self, *ends: Process | None) -> None:
         is_slow = self.has_faults and self._random.random() < 0.02

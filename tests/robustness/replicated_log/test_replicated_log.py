@@ -1,7 +1,7 @@
 """A few seeds of the replicated log's model, and the planted bugs that it must detect.
 
-The seeds run in a process with a fixed hash seed, so that a failure can be replayed. The exception is the
-test that detects the mutants of the follower tracker, because a mutant exists only in the test's own process.
+The seeds run in a process with a fixed hash seed, so that a failure can be replayed. The exceptions are the
+tests that detect mutants, because a mutant exists only in the test's own process.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.robustness.replicated_log.eligible_model import EligibleRun
 from tests.robustness.replicated_log.model import ModelRun, Program
 from tests.robustness.replicated_log.planted_bugs import BUGS, CLEANUP_BUGS, program_with
 from tests.support.extent import extent, nightly_only
@@ -107,6 +108,25 @@ def test_a_replaced_disk_loses_no_message_that_another_disk_has(first):
 def test_without_disk_ids_a_replaced_disk_loses_messages():
     run = run_model("--unnamed-disks", "--seeds=30")
     assert re.match(r"seed \d+: orders-\d on broker \d has lost ", run.stdout), run.stdout + run.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", range(0, 2 * extent(1), 2))
+@pytest.mark.parametrize(
+    ("mode", "events"), [("--eligible", ()), ("--mixed-minimums", ("starts without a minimum",))]
+)
+def test_no_automatic_election_loses_a_committed_entry(mode, events, first):
+    def run_batch(number):
+        return counts_of(mode, f"--first={first + 2 * number}", "--seeds=2")
+
+    run_until_seen(["checked messages", "eligible elections", *events], run_batch, at_most=10)
+
+
+@pytest.mark.parametrize("seed", [nightly_only(seed) for seed in range(6)])
+def test_an_eligible_leader_has_every_entry_that_was_readable(seed):
+    run = EligibleRun(seed, Program())
+    run.run()
+    assert run.counts["checked messages"] > 0
 
 
 @pytest.mark.parametrize("bug", BUGS | CLEANUP_BUGS)

@@ -68,7 +68,7 @@ class EligibleCluster(DiskCluster):
                 )
 
     async def _stop_in_turn(self, victims: list[int]) -> None:
-        """Meanwhile, delay one broker's traffic, so that it lags or goes on as a former leader."""
+        """Meanwhile, delay one broker's traffic, so that it lags or continues as a former leader."""
         fault = self._random.choice([self._pause, self._disconnect, self._isolate])
         async with trio.open_nursery() as nursery:
             nursery.start_soon(fault, self.processes[self._random.choice(BROKERS)])

@@ -122,7 +122,9 @@ def end_move(world, stored, minimums):
 
 
 def lag_or_join(world, follower):
-    stored, state, ids = world.stored, world.stored.state, frozenset({follower})
+    stored = world.stored
+    state = stored.state
+    ids = frozenset({follower})
     add, remove = (frozenset(), ids) if follower in state.isr else (ids, frozenset())
     change = IsrChange(ORDERS, state.leader, 0, add, remove, {})
     write = _Write(change, state, stored.departures, stored.complete_since, stored, state)
@@ -145,7 +147,8 @@ def successors(world, is_mixed):
     for each in (each for each in world.brokers if each.id in world.assignment[0]):
         if each.epoch:
             yield f"{each.id} fails", world.with_broker(each._replace(epoch=0, minimum=2))
-        for minimum in () if each.epoch else (1, 2, 3) if is_mixed else (2,):
+        minimums = (1, 2, 3) if is_mixed else (2,)
+        for minimum in () if each.epoch else minimums:
             back = each._replace(epoch=NOW, minimum=minimum)
             yield f"{each.id} returns with {minimum}", world.with_broker(back)
             empty = world.with_broker(back._replace(disk=NOW, is_replaced=True))

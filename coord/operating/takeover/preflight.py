@@ -105,7 +105,7 @@ def _listen_problems(host: str, port: int, error: OSError, *, is_certain: bool) 
 
 
 def _replay_cache_problems() -> Iterator[Problem]:
-    """This is where MIT Kerberos keeps the cache, unless other settings move or disable it."""
+    """Check the directory of the MIT Kerberos replay cache. Other settings can move or disable the cache."""
     directory = os.environ.get("KRB5RCACHEDIR") or os.environ.get("TMPDIR") or "/var/tmp"
     if not os.access(directory, os.W_OK | os.X_OK):
         text = (

@@ -72,10 +72,11 @@ def _compare(config: Config, process: int, properties: Mapping[str, str]) -> Ite
         for key, value in _mappings_in(properties).items():
             if "".join(value.split()) == "".join(ours[key].split()):
                 continue
-            is_option = value != defaults[key]
-            if is_option and key in in_zoo_cfg:  # If ZooKeeper has read this zoo.cfg, that line has won.
+            differs_from_default = value != defaults[key]
+            if differs_from_default and key in in_zoo_cfg:
+                # If ZooKeeper has read this zoo.cfg, its line has overridden the option.
                 yield _cannot_tell(f"zoo.cfg contradicts ZooKeeper's option -D{PREFIX}{key}={value}")
-            elif is_option:
+            elif differs_from_default:
                 missing[key] = value
             elif key not in in_zoo_cfg:
                 yield _cannot_tell(f"only coord has the option -D{PREFIX}{key}={ours[key]}")

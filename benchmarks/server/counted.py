@@ -30,8 +30,9 @@ from types import FrameType
 from typing import Any, Final
 
 from coord.operating.commands import serve
+from coord.replica.clients.connection import Connection
 from coord.server import timers
-from coord.server.disk import writer
+from coord.server.disk import maintenance, writer
 from coord.server.disk.code_version import code_hash
 from coord.server.environment import Environment
 from coord.server.server import Server
@@ -48,8 +49,12 @@ KINDS: Final = {
 """The categories of C functions that have their own total."""
 TCP_INFO_BYTES_SENT: Final = 200
 """The offset of ``tcpi_bytes_sent`` in Linux's ``struct tcp_info``."""
-TIMERS: Final = ((writer, "TRAILER_SECONDS"), (timers, "WATERMARK_SAVE_SECONDS"))
-"""The intervals of the server's frequent background writes. Their number depends on time and not on requests,
+TIMERS: Final = (
+    (writer, "TRAILER_SECONDS"),
+    (timers, "WATERMARK_SAVE_SECONDS"),
+    (maintenance, "DIRECTORY_CHECK_SECONDS"),
+)
+"""The intervals of the server's frequent background jobs. Their number depends on time and not on requests,
 so a slow machine would count more of them. They are postponed beyond the end of the measurement."""
 MAY_LINGER: Final = Server.may_linger
 """The server's own property, which is replaced during startup."""
@@ -175,6 +180,16 @@ def _wait_for_end_of_iteration(threads: list[ThreadCounts]) -> None:
         time.sleep(0.001)
 
 
+def _reset_latencies() -> None:
+    """Reset the statistics, as ``crst`` and ``srst`` do. Python allocates only integers above 256, so a slow
+    machine's latencies would count as kept objects."""
+    gc.unfreeze()  # `get_objects` omits frozen objects
+    for candidate in gc.get_objects():
+        if type(candidate) is Connection:
+            candidate.stats.reset()
+            candidate.context.totals.reset()
+
+
 def _serve_counts(listener: socket.socket, threads: list[ThreadCounts], pages: bool) -> None:
     while True:
         connection, _ = listener.accept()
@@ -183,6 +198,7 @@ def _serve_counts(listener: socket.socket, threads: list[ThreadCounts], pages: b
             gc.disable()
         else:
             _wait_for_end_of_iteration(threads)
+            _reset_latencies()
             gc.collect()
         with connection:
             connection.sendall(json.dumps(report(threads)).encode())

@@ -64,6 +64,7 @@ class Finite(click.FloatRange):
 @click.option(
     "-t",
     "--seconds",
+    "duration",  # The name "seconds" belongs to the global option --timeout.
     type=Finite(min=0, min_open=True),
     help=f"Duration of each operation's measurement.  [default: {SECONDS:g}]",
 )
@@ -110,7 +111,7 @@ class Finite(click.FloatRange):
     callback=store_global_option,
     help="Print one line of JSON for each operation.",
 )
-def bench(operations: tuple[str, ...], requests: int | None, seconds: float | None, **options: Any) -> Job:
+def bench(operations: tuple[str, ...], requests: int | None, duration: float | None, **options: Any) -> Job:
     """Measure the throughput and latency of servers.
 
     Works with any server that speaks the ZooKeeper protocol. The benchmark first prints what it will write.
@@ -135,14 +136,14 @@ def bench(operations: tuple[str, ...], requests: int | None, seconds: float | No
     """
     from coord.cli.bench.benchmark import run_bench as load
 
-    if requests is not None and seconds is not None:
+    if requests is not None and duration is not None:
         raise click.UsageError("--requests cannot be combined with --seconds", click.get_current_context())
-    if requests is None and seconds is None:
-        seconds = SECONDS
+    if requests is None and duration is None:
+        duration = SECONDS
     chosen = tuple(dict.fromkeys(operations)) or DEFAULT_OPERATIONS
     global_options = click.get_current_context().find_root().params
     acl = global_options.get("default_acl") or OPEN_ACL
-    plan = Plan(operations=chosen, requests=requests, seconds=seconds, acl=acl, **options)
+    plan = Plan(operations=chosen, requests=requests, seconds=duration, acl=acl, **options)
     return long_running(
         with_client(
             load, plan, auth=global_options.get("auth") or (), timeout=global_options.get("seconds") or 10.0

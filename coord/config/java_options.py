@@ -11,6 +11,7 @@ refuses to start if it would be less secure than they ask for.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -45,6 +46,15 @@ _WORD = re.compile(r"""(?<![^\s"'])(?:-+(?![Dd]))?(\w[\w.-]*)=([^\s"'\\-][^\s"'\
 """`_OPTION` and `_WORD` also match malformed options: ``--D``, ``-d``, a space after the flag, a typographic
 dash, a missing ``-D``, or a missing space before it. Java rejects those, and coord must not silently run
 unsecured."""
+_RULES_OPTION: Final = f"{PREFIX}security.auth_to_local"
+_RULES = re.compile(
+    r"""(?: \( (?: (?!\\\\) [^\s"')] )* \)        # (match)
+          | s/ (?: (?: (?!\\\\) [^\s"'/] )* / ){2}  # s/old/new/
+          | [^\s"'\\] )*""",
+    re.VERBOSE,
+)
+"""The value of `_RULES_OPTION`, whose regular expressions may contain backslashes. A doubled backslash would
+match no principal, so it ends the value, and the server refuses the incomplete rule."""
 _FILE = re.compile(r"""(?<![^\s"'=])(?:@|-XX:VMOptionsFile=)([^\s"']+)""")
 _COMMENT = re.compile(r"(^|\s)#.*")
 _ASSIGNMENT = re.compile(r"^(?=[ \t]*(?:export[ \t]+)?\w+=)", re.MULTILINE)
@@ -96,7 +106,10 @@ def _without_comments(text: str) -> str:
 
 
 def _options_in(text: str, source: str) -> Iterator[JavaOption]:
-    for name, value in (*_OPTION.findall(text), *_WORD.findall(text)):
+    for match in (*_OPTION.finditer(text), *_WORD.finditer(text)):
+        name, value = match.groups("")
+        if name == _RULES_OPTION and value and (rules := _RULES.match(text, match.start(2))):
+            value = rules[0]
         yield JavaOption(source, name, value)
 
 
@@ -119,6 +132,8 @@ def add_java_options(
             ignore(settings, Ignored(option.where, reason, key, value, remedy=remedy))
         if _is_applied(option.name):
             _apply(option, str(file), lines, settings, notes)
+        elif option.name == "java.security.krb5.conf":
+            _check_krb5_conf(option, environment, notes)
         elif misspelled := _misspelled(option):
             ignore(settings, misspelled)
     for setting in (
@@ -199,6 +214,16 @@ def _apply(
     lines[name] = Property(0, name, value)
     if name in KEYS:
         notes.info(f"{where}: sets {name}")
+
+
+def _check_krb5_conf(option: JavaOption, environment: Mapping[str, str], notes: Notes) -> None:
+    """Warn if the system's Kerberos library does not read the file that the option names."""
+    files = environment.get("KRB5_CONFIG", "/etc/krb5.conf")
+    if os.path.normpath(option.value) not in map(os.path.normpath, files.split(os.pathsep)):
+        notes.warning(
+            f"{option.where}: has no effect, so Kerberos takes the default realm from {files}; "
+            f"set the environment variable KRB5_CONFIG={option.value}"
+        )
 
 
 def _misspelled(option: JavaOption) -> Ignored | None:

@@ -93,3 +93,13 @@ def test_a_keytab_without_the_key(realm: Path) -> None:
         KerberosAcceptor(KerberosSettings(principal=SERVER, keytab=realm / "bob"))
     with pytest.raises(ConfigError, match="missing: no key for "):
         KerberosAcceptor(KerberosSettings(principal=SERVER, keytab=realm / "missing"))
+
+
+@pytest.mark.nightly
+def test_a_refused_ticket_fails_the_exchange_at_once(realm: Path) -> None:
+    """The server logs and audits only a `SaslFailed`, and the client sends no further token."""
+    server = KerberosAcceptor(KerberosSettings(principal=BOB, keytab=realm / "bob")).exchange()
+    ticket = KerberosClient("localhost").step(b"")
+    with pytest.raises(SaslFailed, match=SERVER):
+        server.step(ticket or b"")
+    assert server.user == ""

@@ -194,6 +194,13 @@ def test_the_refusal_gives_the_lines_that_map_principals(host):
     assert "SASL options" not in refusal(config), "only the keytab is missing"
 
 
+def test_coord_may_get_rules_with_escapes_from_a_variable(host):
+    option = r"-Dzookeeper.security.auth_to_local=RULE:[1:$1@$0](.*@B\.TEST)s/@\QB.TEST\E//DEFAULT"
+    host.start_zookeeper(f"-D{JAAS}=kerberos", option)
+    config = host.config(f"{JAAS}=kerberos", environment={"SERVER_JVMFLAGS": option})
+    assert "SASL options" not in refusal(config), "only the keytab is missing"
+
+
 def test_coord_may_get_the_jaas_file_from_a_variable(host):
     host.start_zookeeper(f"-D{JAAS}=digest", "-Dzookeeper.kerberos.removeHostFromPrincipal=true")
     assert take_over(host.config(environment={"SERVER_JVMFLAGS": f"-D{JAAS}=digest"}))

@@ -9,6 +9,7 @@ import trio
 
 from coord import ACL, Id, Perms, connect
 from coord.config import Config
+from coord.config.java_options import java_options
 from coord.config.loading import load_config
 from coord.errors import ConfigError, InvalidACL
 from coord.server.server import Server
@@ -124,3 +125,38 @@ async def test_a_digest_acl_is_invalid_if_the_provider_is_disabled(nursery: trio
             with pytest.raises(InvalidACL):
                 await request
         assert set(await zk.children("/")) == {"a", "zookeeper"}
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "rest"),
+    [
+        ("security.auth_to_local", r"RULE:[1:$1@$0](\w+@A\-B\.TEST)s/@\QA-B.TEST\E//DEFAULT", ""),
+        ("security.auth_to_local", r"RULE:[1:$1](a\.b)", "\\\n"),
+        ("security.auth_to_local", "RULE:[1:$1]", r"\nDEFAULT"),
+        ("security.auth_to_local", "RULE:[1:$1](a", r"\\.b)"),
+        ("security.auth_to_local", "DEFAULT", r"\""),
+        ("ssl.keyStore.password", "(a", r"\.b\Qc\E)"),
+    ],
+)
+def test_a_backslash_ends_a_java_option_except_within_a_rule(name: str, value: str, rest: str) -> None:
+    options = java_options({"SERVER_JVMFLAGS": f"-Dzookeeper.{name}={value}{rest} -Dnext=1"})
+    assert [option.value for option in options] == [value, "1"]
+
+
+@pytest.mark.parametrize(
+    ("file", "variables", "warns"),
+    [
+        ("/opt/krb5.conf", {}, True),
+        ("/etc/krb5.conf", {"KRB5_CONFIG": "/opt/krb5.conf"}, True),
+        ("/etc/krb5.conf", {}, False),
+        ("/opt/zk/../krb5.conf", {"KRB5_CONFIG": "/opt/krb5.conf:/etc/krb5.conf"}, False),
+    ],
+)
+def test_an_ignored_krb5_conf_causes_a_warning(
+    tmp_path: Path, file: str, variables: dict[str, str], warns: bool
+) -> None:
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}")
+    notes: list[str] = []
+    environment = {"JVMFLAGS": f"-Djava.security.krb5.conf={file}", **variables}
+    load_config(tmp_path / "zoo.cfg", notes.append, environment)
+    assert any(f"KRB5_CONFIG={file}" in note for note in notes) == warns

@@ -55,6 +55,21 @@ def test_the_first_rule_that_applies(principal: str, name: str) -> None:
     assert names.name_of(principal) == name
 
 
+@pytest.mark.parametrize(
+    ("rule", "principal", "name"),
+    [
+        (r"(.*@\QA.TEST\E$)s/@\QA.TEST\E$//", "ann@A.TEST", "ann"),
+        (r"(.*@\QA.TEST\E$)s/@.*//", "ann@AXTEST", "ann@AXTEST"),
+        (r"(\Qa+\E.*\Q.TEST)s/@.*//", "a+b@A.TEST", "a+b"),
+        (r"(\\Q|.*)s/@.*//", "ann@A.TEST", "ann"),
+        (r"(.*@A\.TEST)s/@.*//", "ann@A.TEST", "ann"),
+        (r"s/(.*)@.*/$1\.a/", "ann@A.TEST", "ann.a"),
+    ],
+)
+def test_rules_may_contain_javas_escapes(rule: str, principal: str, name: str) -> None:
+    assert PrincipalNames(f"RULE:[1:$1@$0]{rule}", "HOME", remove_realm=True).name_of(principal) == name
+
+
 @pytest.mark.parametrize("rule", ["RULE:[1:$1@$0]", "RULE:[1:$1]s/.*/a\\/b/", "RULE:[1:]"])
 def test_a_short_name_is_simple(rule: str) -> None:
     """Otherwise, the rules could make one user's full name out of another's."""

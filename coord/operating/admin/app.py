@@ -37,11 +37,10 @@ from coord.operating.admin.origins import client_address_of, why_changes_are_ref
 from coord.operating.admin.readiness import why_not_ready
 from coord.operating.admin.snapshot import SnapshotCommand
 from coord.operating.monitoring.metric_formats import (
-    CERTIFICATE_EXPIRY_METRIC,
     CONTENT_TYPE,
-    certificates_text,
     histogram_text,
     prometheus_text,
+    tls_metric_texts,
 )
 from coord.operating.monitoring.metrics import metrics_of, process_metrics_of, storage_metrics_of
 from coord.operating.monitoring.server_view import ServerView
@@ -186,19 +185,20 @@ async def _metrics(view: GetView, request: Request) -> Response:
     if server is None:
         return PlainTextResponse(f"{why_not_ready(None)}\n", 503)
     metrics = [*metrics_of(server), *storage_metrics_of(server), *process_metrics_of(server)]
+    tls_texts = tls_metric_texts(server.certificates)
     if wanted := set(request.query_params.getlist("name[]")):
         metrics = [
             metric
             for metric in metrics
             if not wanted.isdisjoint((metric.name, f"{metric.name}_count", f"{metric.name}_sum"))
         ]
-        certificates = certificates_text(server.certificates) if CERTIFICATE_EXPIRY_METRIC in wanted else ""
-        return _for_prometheus(prometheus_text(metrics) + certificates)
+        tls_text = "".join(text for name, text in tls_texts.items() if name in wanted)
+        return _for_prometheus(prometheus_text(metrics) + tls_text)
     stats = server.stats
     requests = {"read": stats.readlatency, "write": stats.updatelatency}
     return _for_prometheus(
         prometheus_text(metrics)
-        + certificates_text(server.certificates)
+        + "".join(tls_texts.values())
         + histogram_text("request_duration_seconds", "time from a request to its reply", requests)
         + histogram_text(
             "fsync_duration_seconds", "time to write to the log and to sync it", {"": stats.fsynctime}

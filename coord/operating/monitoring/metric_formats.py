@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum
 from itertools import accumulate, islice
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -89,6 +89,8 @@ def java_number(value: int | float) -> str:
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 BUCKETS_MS: Final = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000)
 CERTIFICATE_EXPIRY_METRIC: Final = "certificate_expiration_timestamp_seconds"
+CRL_EXPIRY_METRIC: Final = "crl_expiration_timestamp_seconds"
+CRL_LIFETIME_METRIC: Final = "crl_lifetime_seconds"
 CERTIFICATES_MAX: Final = 200
 _QUANTILES: Final = (0.5, 0.9, 0.99)
 _MEDIAN: Final = (0.5,)
@@ -124,15 +126,35 @@ def histogram_text(name: str, description: str, times: Mapping[str, Distribution
 def certificates_text(certificates: Iterable[CertificateInUse]) -> str:
     """Format the expiry time of each certificate. Only the first `CERTIFICATES_MAX` are included."""
     without_crls = (entry for entry in certificates if entry.validity.kind == "certificate")
-    shown = list(islice(without_crls, CERTIFICATES_MAX))
-    lines = (
-        [*_heading(CERTIFICATE_EXPIRY_METRIC, "gauge", "expiry time of a certificate, in seconds since 1970")]
-        if shown
-        else []
+    times = {entry: entry.validity.not_after.timestamp() for entry in without_crls}
+    return _validity_text(
+        CERTIFICATE_EXPIRY_METRIC, "expiry time of a certificate, in seconds since 1970", times
     )
-    for validity, used_for in shown:
+
+
+def tls_metric_texts(certificates: Collection[CertificateInUse]) -> dict[str, str]:
+    """Return the text of each metric of certificates and revocation lists, by the metric's name."""
+    crls = sorted(entry for entry in certificates if entry.validity.kind == "revocation list")
+    # If a file has several lists of one CA, OpenSSL uses a valid one, so only the last to expire matters.
+    latest = {(crl.validity.file, crl.validity.subject, crl.used_for): crl for crl in crls}.values()
+    times = {crl: crl.validity.not_after.timestamp() for crl in latest}
+    lifetimes = {crl: (crl.validity.not_after - crl.validity.not_before).total_seconds() for crl in latest}
+    return {
+        CERTIFICATE_EXPIRY_METRIC: certificates_text(certificates),
+        CRL_EXPIRY_METRIC: _validity_text(
+            CRL_EXPIRY_METRIC, "expiry time of a revocation list, in seconds since 1970", times
+        ),
+        CRL_LIFETIME_METRIC: _validity_text(
+            CRL_LIFETIME_METRIC, "length of a revocation list's validity period, in seconds", lifetimes
+        ),
+    }
+
+
+def _validity_text(name: str, description: str, values: Mapping[CertificateInUse, float]) -> str:
+    lines = [*_heading(name, "gauge", description)] if values else []
+    for (validity, used_for), value in islice(values.items(), CERTIFICATES_MAX):
         labels = {"file": str(validity.file), "subject": validity.subject, "used_for": used_for}
-        lines.append(f"{CERTIFICATE_EXPIRY_METRIC}{_labels(labels)} {validity.not_after.timestamp():.0f}")
+        lines.append(f"{name}{_labels(labels)} {value:.0f}")
     return "".join(f"{line}\n" for line in lines)
 
 

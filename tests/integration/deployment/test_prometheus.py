@@ -111,8 +111,14 @@ class Ensemble:
     def __init__(self, directory: Path) -> None:
         ports = [free_port() for _ in range(9)]
         soon = datetime.now(UTC) + timedelta(days=20)
-        certificate = pem(Authority(directory).issue(until=soon))
-        tls = TlsSettings(key_store=certificate, client_auth=ClientAuth.NONE)
+        authority = Authority(directory)
+        authority.revoke(begins=datetime.now(UTC) - timedelta(days=100))
+        tls = TlsSettings(
+            key_store=pem(authority.issue(until=soon)),
+            trust_store=pem(authority.file),
+            client_auth=ClientAuth.WANT,
+            check_revoked=True,
+        )
         self.admin = ports[6:]
         members = {
             member_id: Member(HOST, ports[member_id - 1], ports[member_id + 2]) for member_id in (1, 2, 3)
@@ -213,7 +219,7 @@ async def test_dashboard_and_alerts_before_and_after_a_failover(tmp_path: Path) 
             "open too many files",
         ):
             await prometheus.until(f'absent(ALERTS{{alertname="{name}"}})')
-        await prometheus.alerts("a certificate expires soon")
+        await prometheus.alerts("a certificate expires soon", "a revocation list expires soon")
 
         former = ensemble.kill_leader()
         await prometheus.until(f'leader_uptime{{instance!="{former}"}}')
@@ -256,6 +262,31 @@ def test_the_alert_for_missing_voters(voters: int, observers: int, fires: bool, 
     alert = "there are fewer voters than servers"
     labels = f'ALERTS{{alertname="{alert}",alertstate="firing",job="coord",severity="critical"}}'
     check = {"expr": "ALERTS", "eval_time": "20m", "exp_samples": [{"labels": labels, "value": 1}] * fires}
+    evaluate_rules(tmp_path, series, check)
+
+
+@pytest.mark.nightly
+@needs_prometheus
+@pytest.mark.parametrize(
+    ("lifetime_hours", "age_hours", "fires"),
+    [(26, 24, False), (24, 12, False), (180, 168, False), (24, 23, True), (720, 690, True), (24, 30, True)],
+)
+def test_the_alert_for_a_crl(lifetime_hours: int, age_hours: int, fires: bool, tmp_path: Path) -> None:
+    now = 600
+    values = {
+        "crl_expiration_timestamp_seconds": now + (lifetime_hours - age_hours) * 3600,
+        "crl_lifetime_seconds": lifetime_hours * 3600,
+    }
+    series = [
+        {"series": f'{name}{{job="coord"}}', "values": f"{value}+0x30"} for name, value in values.items()
+    ]
+    alert = "a revocation list expires soon"
+    labels = f'ALERTS{{alertname="{alert}",alertstate="firing",job="coord",severity="critical"}}'
+    samples = [{"labels": labels, "value": 1}] * fires
+    evaluate_rules(tmp_path, series, {"expr": "ALERTS", "eval_time": f"{now}s", "exp_samples": samples})
+
+
+def evaluate_rules(tmp_path: Path, series: list[dict[str, str]], check: Mapping[str, Any]) -> None:
     test = {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
     (tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "tests": [test]}))
     subprocess.run(["promtool", "test", "rules", tmp_path / "test.yml"], check=True)

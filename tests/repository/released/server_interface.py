@@ -66,7 +66,9 @@ INSPECT_COMMANDS = (
 )
 """The last two read samples of the first disk format, which have a snapshot and a torn write."""
 
-CONDITIONAL_METRICS = "certificate_expiration_timestamp_seconds|observer_master_id"
+CONDITIONAL_METRICS = (
+    "(?:certificate|crl)_expiration_timestamp_seconds|crl_lifetime_seconds|observer_master_id"
+)
 """These need TLS, or an observer behind a follower. It is enough that the source has their names."""
 
 

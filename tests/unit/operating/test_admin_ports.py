@@ -11,6 +11,7 @@ import threading
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -33,6 +34,7 @@ from coord.operating.admin.origins import why_changes_are_refused, why_refused
 from coord.operating.admin.ports import run_admin_ports
 from coord.operating.admin.snapshot import SnapshotCommand, reaches_client_port
 from coord.operating.hooks import backups_of, server_with_hooks, view_of
+from coord.operating.monitoring.certificate_monitor import CertificateMonitor
 from coord.operating.monitoring.server_view import ServerView
 from coord.security.certificates import subject_of
 from coord.security.tls_settings import ClientAuth, TlsSettings
@@ -115,6 +117,27 @@ async def test_commands_metrics_and_probes(caplog: pytest.LogCaptureFixture) -> 
         view.is_draining = True
         assert (await port.get("/ready"))[:2] == (503, "the server is shutting down\n")
         assert (await port.get("/nothing")).status == 404
+
+
+async def test_the_metrics_show_the_latest_crl_of_a_ca(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    authority = Authority(tmp_path)
+    now = datetime.now(UTC).replace(microsecond=0)
+    for days in 1, 3, 2:
+        authority.revoke(begins=now, ends=now + timedelta(days=days))
+    config = Config(secure_client_port=0, tls=authority.server_settings(check_revoked=True))
+    view = FakeView(certificates=CertificateMonitor(config).in_use())
+    expected = {
+        "crl_expiration_timestamp_seconds": now.timestamp() + 3 * 86400,
+        "crl_lifetime_seconds": 3 * 86400,
+    }
+    async with opened(caplog, Config(admin_enable_server=True, admin=ADMIN), view) as port:
+        for name, value in expected.items():
+            _, _, sample = (await port.get(f"/metrics?name[]={name}")).text.splitlines()
+            assert sample.startswith(f'{name}{{file="{authority.file}",subject="')
+            assert sample.endswith(f'used_for="clients"}} {value:.0f}')
+            assert sample in (await port.get("/metrics")).text
 
 
 async def test_without_a_server_the_port_says_so(caplog: pytest.LogCaptureFixture) -> None:

@@ -96,6 +96,16 @@ groups:
       summary: "Instance {{ $labels.instance }}: a certificate in {{ $labels.file }} expires soon"
       description: "{{ $labels.subject }} in {{ $labels.file }}, which {{ $labels.instance }} uses for {{ $labels.used_for }}, expires in {{ $value | humanizeDuration }}."
 
+  # Lists last from hours to months, so the threshold is a fraction of the lifetime.
+  - alert: a revocation list expires soon
+    expr: crl_expiration_timestamp_seconds{job="coord"} - time() < 0.05 * crl_lifetime_seconds{job="coord"}
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: "Instance {{ $labels.instance }}: a revocation list in {{ $labels.file }} expires soon"
+      description: "The list of {{ $labels.subject }} expires in {{ $value | humanizeDuration }}, and {{ $labels.instance }} then rejects every certificate of that CA. Put the CA's new list into {{ $labels.file }}."
+
 - name: zk-alert-example
   rules:
   - alert: ZooKeeper server is down

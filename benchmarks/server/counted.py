@@ -30,7 +30,7 @@ from types import FrameType
 from typing import Any, Final
 
 from coord.operating.commands import serve
-from coord.replica.clients.connection import Connection
+from coord.operating.monitoring.server_view import ServerView
 from coord.server import timers
 from coord.server.disk import maintenance, writer
 from coord.server.disk.code_version import code_hash
@@ -184,10 +184,10 @@ def _reset_latencies() -> None:
     """Reset the statistics, as ``crst`` and ``srst`` do. Python allocates only integers above 256, so a slow
     machine's latencies would count as kept objects."""
     gc.unfreeze()  # `get_objects` omits frozen objects
-    for candidate in gc.get_objects():
-        if type(candidate) is Connection:
-            candidate.stats.reset()
-            candidate.context.totals.reset()
+    (view,) = (candidate for candidate in gc.get_objects() if type(candidate) is ServerView)
+    for connection in view.connections:
+        connection.stats.reset()
+    view.stats.reset()
 
 
 def _serve_counts(listener: socket.socket, threads: list[ThreadCounts], pages: bool) -> None:

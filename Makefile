@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 # The tests start thousands of Python processes. Without cached bytecode, each would compile coord again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo quick test test-slow test-all verify test-console test-java test-docs test-helm test-nightly test-zookeeper matrix nightly coverage \
+.PHONY: help demo quick test test-slow test-all verify test-console test-java test-kerberos test-docs test-helm test-nightly test-zookeeper matrix nightly coverage \
 	test-interpreter test-oldest test-oldest-torch \
 	lint lint-code format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
 	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
@@ -63,7 +63,7 @@ PYTEST := $(BIN)/python -m pytest --numprocesses $(WORKERS) --maxprocesses 8 --d
 
 # Between them, `test` and `test-slow` run every test that pytest selects by default.
 SLOW := slow and not smoke
-SPECIAL := browser or java or nightly or site
+SPECIAL := browser or java or kerberos or nightly or site
 
 quick: lint  ## after each change: lint, types, and the fast unit tests with few examples
 	COORD_TEST_EXTENT=quick $(PYTEST) --quiet -m "not ($(SLOW) or $(SPECIAL))" tests/unit
@@ -93,6 +93,10 @@ test-console: $(VENV)/.ready  ## the console in a browser (needs Chromium)
 
 test-java: $(VENV)/.ready  ## the tests with Apache ZooKeeper, zkCli and Curator (needs a JDK and their jars)
 	$(PYTEST) --numprocesses auto -m "java and not (browser or nightly)"
+
+test-kerberos: $(VENV)/.ready  ## the tests with a Kerberos KDC on loopback (needs MIT Kerberos and a C compiler)
+	$(PIP) install --editable '.[kerberos]'
+	$(PYTEST) -m kerberos tests/integration/security
 
 test-docs: $(VENV)/.ready  ## build the documentation site, and check its links and its API reference
 	$(BIN)/python -m pytest -m site tests/repository/docs

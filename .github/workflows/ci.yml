@@ -47,7 +47,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, test-slow, test-docs, test-console, test-java]
+        target: [test, test-slow, test-docs, test-console, test-java, test-kerberos]
     container:
       image: debian:12
       options: --init --privileged

@@ -275,8 +275,8 @@ class OptionWithZkCliAlias(click.Option):
     metavar="SCHEME:CREDENTIALS",
     multiple=True,
     envvar="COORD_AUTH",
-    help="Credentials, e.g. digest:user:password. Repeatable. Environment: COORD_AUTH (space-separated), "
-    "which other users of the machine cannot see.",
+    help="Credentials, e.g. digest:user:password or kerberos:zookeeper. Repeatable. "
+    "Environment: COORD_AUTH (space-separated), which other users of the machine cannot see.",
 )
 @click.option(
     "--acl",

@@ -131,10 +131,10 @@ Options:
                                   127.0.0.1:2181]
   --timeout SECONDS               Time limit for connecting and running the
                                   command.  [default: 10.0; x>0]
-  --auth SCHEME:CREDENTIALS       Credentials, e.g. digest:user:password.
-                                  Repeatable. Environment: COORD_AUTH (space-
-                                  separated), which other users of the machine
-                                  cannot see.
+  --auth SCHEME:CREDENTIALS       Credentials, e.g. digest:user:password or
+                                  kerberos:zookeeper. Repeatable. Environment:
+                                  COORD_AUTH (space-separated), which other
+                                  users of the machine cannot see.
   --acl ACL                       ACL for new znodes that are not given one,
                                   e.g. auth::cdrwa (default: open to everyone).
                                   Environment: COORD_ACL.

@@ -64,7 +64,7 @@ CORE_TESTS = {
     "cronsim": ["tests/unit/recipes/timetables/test_schedules.py"],
     "opentelemetry-api": ["tests/unit/client/test_opentelemetry.py"],
     "cryptography": ["tests/unit/security/test_key_stores.py"],
-    "gssapi": ["tests/unit/security/test_kerberos.py"],
+    "gssapi": ["tests/unit/security/test_kerberos.py", "tests/integration/security/test_kerberos_client.py"],
     "hypercorn": ["tests/unit/web/test_http_server.py", "tests/unit/operating/test_admin_ports.py"],
     "starlette": [
         "tests/unit/console/test_api.py",
@@ -161,7 +161,7 @@ def passes(environment: Environment, directory: Path, pytest_options: Sequence[s
     versions = dict(environment.versions)
     if "gssapi" in versions and not shutil.which("krb5-config"):
         # Its tests are then skipped or fail, as `tests.support.tools` describes.
-        print("gssapi is left out, because compiling it needs krb5-config: run .ci/install nightly")
+        print("gssapi is left out, because compiling it needs krb5-config: run .ci/install all")
         del versions["gssapi"]
     print(f"Installing into {directory}: {' '.join(_pins(versions))}", flush=True)
 

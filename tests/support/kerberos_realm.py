@@ -55,8 +55,8 @@ default = FILE:{directory}/log
 
 
 @contextmanager
-def kerberos_realm(directory: Path) -> Iterator[None]:
-    """While it runs, the environment says where everything is, and `BOB` is who a client authenticates as."""
+def kerberos_realm(directory: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Yield the KDC. Meanwhile, the environment names the realm's files, and clients log in as `BOB`."""
     if not all(shutil.which(program, path=PATH) for program in PROGRAMS):
         require("a Kerberos server is needed: Debian's packages krb5-kdc and krb5-admin-server")
     port = free_port()
@@ -72,14 +72,18 @@ def kerberos_realm(directory: Path) -> Iterator[None]:
         patch.setenv("KRB5_CLIENT_KTNAME", f"{directory}/bob")
         _run("kdb5_util", "create", "-s", "-P", "master")
         for principal, keytab in {SERVER: "server", BOB: "bob"}.items():
-            _run("kadmin.local", "addprinc", "-randkey", principal)
-            _run("kadmin.local", "ktadd", "-k", f"{directory}/{keytab}", principal)
+            kadmin("addprinc", "-randkey", principal)
+            kadmin("ktadd", "-k", f"{directory}/{keytab}", principal)
         with subprocess.Popen(["krb5kdc", "-n"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as kdc:
             try:
                 wait_until(lambda: _listens(port, kdc), "the Kerberos server listens")
-                yield
+                yield kdc
             finally:
-                kdc.terminate()
+                kdc.kill()  # a test may have suspended it
+
+
+def kadmin(*command: str) -> None:
+    _run("kadmin.local", *command)
 
 
 def _run(*command: str) -> None:

@@ -17,7 +17,7 @@ from typing import Final
 import pytest
 
 REPORTED_SECONDS: Final = 0.5
-OTHER_TIERS: Final = ("slow", "smoke", "browser", "java", "nightly", "site")
+OTHER_TIERS: Final = ("slow", "smoke", "browser", "java", "kerberos", "nightly", "site")
 SAMPLE_STRIDE: Final = 5
 
 

@@ -9,10 +9,12 @@ import pytest
 
 from coord.errors import ConfigError
 from coord.security.kerberos import TOKEN_BYTES_MAX, KerberosAcceptor
+from coord.security.kerberos_client import KerberosClient
 from coord.security.sasl_settings import KerberosSettings, SaslFailed
-from tests.support.kerberos_client import KerberosClient
 from tests.support.kerberos_realm import BOB, SERVER, kerberos_realm
 from tests.support.tools import require_module
+
+pytestmark = pytest.mark.kerberos
 
 
 @pytest.fixture(scope="module")
@@ -28,9 +30,8 @@ def settings(realm: Path, **others: bool) -> KerberosSettings:
     return KerberosSettings(principal=SERVER, keytab=realm / "server", **others)
 
 
-@pytest.mark.nightly
 def test_an_exchange_authenticates_the_user(realm: Path) -> None:
-    server, client = KerberosAcceptor(settings(realm)).exchange(), KerberosClient("localhost")
+    server, client = KerberosAcceptor(settings(realm)).exchange(), KerberosClient("localhost", "zookeeper")
     tokens: list[bytes | None] = []
     token: bytes | None = b""
     while token is not None:
@@ -48,10 +49,9 @@ def test_an_exchange_authenticates_the_user(realm: Path) -> None:
         server.step(b"")
 
 
-@pytest.mark.nightly
 def test_the_name_without_realm(realm: Path) -> None:
     server = KerberosAcceptor(settings(realm, remove_realm=True)).exchange()
-    client = KerberosClient("localhost")
+    client = KerberosClient("localhost", "zookeeper")
     reply = server.step(client.step(b"") or b"")
     reply = server.step(client.step(reply or b"") or b"")
     assert server.step(client.step(reply or b"") or b"") is None
@@ -59,7 +59,6 @@ def test_the_name_without_realm(realm: Path) -> None:
 
 
 @pytest.mark.parametrize("token", [b"", b"garbage", b"x" * (TOKEN_BYTES_MAX + 1)])
-@pytest.mark.nightly
 def test_a_malformed_token_is_refused(realm: Path, token: bytes) -> None:
     server = KerberosAcceptor(settings(realm)).exchange()
     with pytest.raises(SaslFailed):
@@ -67,7 +66,6 @@ def test_a_malformed_token_is_refused(realm: Path, token: bytes) -> None:
     assert server.user == ""
 
 
-@pytest.mark.nightly
 def test_acting_as_another_user_is_refused(realm: Path) -> None:
     """ZooKeeper allows this for a user whose realm has no rule."""
     gssapi = require_module("gssapi")
@@ -81,13 +79,11 @@ def test_acting_as_another_user_is_refused(realm: Path) -> None:
     assert server.user == ""
 
 
-@pytest.mark.nightly
 def test_a_service_that_the_realm_does_not_know(realm: Path) -> None:
     with pytest.raises(SaslFailed, match="not found in Kerberos database"):
-        KerberosClient("localhost", service="other").step(b"")
+        KerberosClient("localhost", "other")
 
 
-@pytest.mark.nightly
 def test_a_keytab_without_the_key(realm: Path) -> None:
     with pytest.raises(ConfigError, match=f"bob: no key for {SERVER}: "):
         KerberosAcceptor(KerberosSettings(principal=SERVER, keytab=realm / "bob"))
@@ -95,11 +91,10 @@ def test_a_keytab_without_the_key(realm: Path) -> None:
         KerberosAcceptor(KerberosSettings(principal=SERVER, keytab=realm / "missing"))
 
 
-@pytest.mark.nightly
 def test_a_refused_ticket_fails_the_exchange_at_once(realm: Path) -> None:
     """The server logs and audits only a `SaslFailed`, and the client sends no further token."""
     server = KerberosAcceptor(KerberosSettings(principal=BOB, keytab=realm / "bob")).exchange()
-    ticket = KerberosClient("localhost").step(b"")
+    ticket = KerberosClient("localhost", "zookeeper").step(b"")
     with pytest.raises(SaslFailed, match=SERVER):
         server.step(ticket or b"")
     assert server.user == ""

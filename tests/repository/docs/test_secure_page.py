@@ -38,7 +38,7 @@ class SecurePage(Page):
     """A page whose zoo.cfg blocks name local files, and are therefore checked by starting the servers."""
 
     def run(self, block: Block) -> None:
-        if block.language in ("properties", "text"):
+        if block.language in ("properties", "text") and block.caption:
             (self.directory / block.caption).write_text(self._to_actual(block.text), encoding="utf-8")
         else:
             super().run(block)

@@ -1,0 +1,82 @@
+"""The client's side of the SASL mechanism GSSAPI (RFC 4752), which is Kerberos.
+
+The server must prove its identity, too. Later messages are neither signed nor encrypted.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from coord.security.kerberos import NO_LAYER, import_gssapi, reason_of
+from coord.security.sasl_settings import SaslFailed
+
+_PREAUTH_FAILED: Final = 0x96C73A18  # KRB5KDC_ERR_PREAUTH_FAILED
+_MAJOR_STATUS: Final = re.compile(r"^Major .* Minor \([1-9]\d*\): ")
+"""The generic start of an error's text, if a specific reason follows it."""
+
+
+class KeyRefused(SaslFailed):
+    """The KDC has refused the key in the client's keytab."""
+
+
+class KerberosClient:
+    """One exchange with `host`. `service` is a name such as ``zookeeper``, or the server's whole principal,
+    in which ``_HOST`` stands for `host`.
+
+    The constructor gets the ticket, from the credential cache or with the client keytab. It can block on the
+    KDC and on DNS, and raises `SaslFailed`. `step` never blocks.
+    """
+
+    def __init__(self, host: str, service: str) -> None:
+        self.user = ""
+        gssapi = import_gssapi()
+        self._error = gssapi.exceptions.GSSError
+        self._next_step: Callable[[bytes], bytes | None] = self._send_ticket
+        host = host.lower().removesuffix(".")
+        if "/" in service or "@" in service:
+            server = service.replace("_HOST", host)
+            kind = gssapi.NameType.kerberos_principal
+        else:
+            server = f"{service}@{host}"
+            kind = gssapi.NameType.hostbased_service
+        flags = [gssapi.RequirementFlag.mutual_authentication, gssapi.RequirementFlag.integrity]
+        try:
+            self._context = gssapi.SecurityContext(
+                name=gssapi.Name(server, kind), usage="initiate", mech=gssapi.MechType.kerberos, flags=flags
+            )
+            self._ticket: bytes = self._context.step()
+        except self._error as error:
+            details = _MAJOR_STATUS.sub("", reason_of(error))
+            failure = KeyRefused if error.min_code == _PREAUTH_FAILED else SaslFailed
+            raise failure(f"no Kerberos ticket for {server}: {details}") from None
+
+    def step(self, token: bytes) -> bytes | None:
+        """Return the next token, or None once the server has accepted the client. Raises `SaslFailed`."""
+        try:
+            return self._next_step(token)
+        except self._error as error:
+            raise SaslFailed(f"mutual authentication has failed: {reason_of(error)}") from None
+
+    def _send_ticket(self, _token: bytes) -> bytes:
+        self._next_step = self._check_proof
+        return self._ticket
+
+    def _check_proof(self, proof: bytes) -> bytes:
+        if proof:  # a server without SASL sends an empty token, and no error
+            self._context.step(proof)
+        if not self._context.complete:
+            raise SaslFailed("the server has refused the ticket, or does not use Kerberos")
+        self._next_step = self._choose_layer
+        return b""
+
+    def _choose_layer(self, token: bytes) -> bytes:
+        offer = self._context.unwrap(token).message
+        if len(offer) != len(NO_LAYER) or not offer[0] & NO_LAYER[0]:
+            raise SaslFailed("the server requires signed or encrypted messages")
+        self._next_step = self._finish
+        return bytes(self._context.wrap(NO_LAYER, False).message)
+
+    def _finish(self, _token: bytes) -> None:
+        self.user = bytes(self._context.initiator_name).decode(errors="replace")

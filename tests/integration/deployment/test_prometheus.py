@@ -269,7 +269,7 @@ def test_the_alert_for_missing_voters(voters: int, observers: int, fires: bool, 
 @needs_prometheus
 @pytest.mark.parametrize(
     ("lifetime_hours", "age_hours", "fires"),
-    [(26, 24, False), (24, 12, False), (180, 168, False), (24, 23, True), (720, 690, True), (24, 30, True)],
+    [(25, 24, False), (24, 12, False), (180, 168, False), (48, 47, True), (720, 700, True), (24, 30, True)],
 )
 def test_the_alert_for_a_crl(lifetime_hours: int, age_hours: int, fires: bool, tmp_path: Path) -> None:
     now = 600

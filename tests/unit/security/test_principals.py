@@ -64,6 +64,8 @@ def test_the_first_rule_that_applies(principal: str, name: str) -> None:
         (r"(\\Q|.*)s/@.*//", "ann@A.TEST", "ann"),
         (r"(.*@A\.TEST)s/@.*//", "ann@A.TEST", "ann"),
         (r"s/(.*)@.*/$1\.a/", "ann@A.TEST", "ann.a"),
+        (r"s/_(.*)@.*/\-$1/", "a_b@A.TEST", "a-b"),
+        (r"s/@.*/\$1\n\\/", "ann@A.TEST", "ann$1n\\"),
     ],
 )
 def test_rules_may_contain_javas_escapes(rule: str, principal: str, name: str) -> None:

@@ -98,7 +98,7 @@ groups:
 
   # Lists last from hours to months, so the threshold is a fraction of the lifetime.
   - alert: a revocation list expires soon
-    expr: crl_expiration_timestamp_seconds{job="coord"} - time() < 0.05 * crl_lifetime_seconds{job="coord"}
+    expr: crl_expiration_timestamp_seconds{job="coord"} - time() < 0.03 * crl_lifetime_seconds{job="coord"}
     for: 1m
     labels:
       severity: critical

@@ -5,19 +5,20 @@ from __future__ import annotations
 import gc
 import os
 import signal
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 
 import pytest
 from hypothesis import settings
 
 from benchmarks.harness.java import missing_zookeeper
-from coord.bridge import rebinding
+from coord.bridge import portal, rebinding
 from tests.support import tiers
 from tests.support.extent import NIGHTLY, extent
 from tests.support.tools import require
 
-# Examples have no deadline, because their duration depends on the machine. Every run draws the same examples,
-# so that a failure can be reproduced. Only the nightly run draws new ones, and it prints what it finds.
+# Examples have no deadline, because their duration depends on the machine. Only the nightly run uses a new
+# seed. However, Hypothesis also draws literals from the imported modules, so a test can get other examples
+# when it runs alone, or after an unrelated edit. Reproduce a failure with its printed `@reproduce_failure`.
 settings.register_profile(
     "coord", deadline=None, derandomize=not NIGHTLY, max_examples=extent(100), print_blob=True
 )
@@ -61,10 +62,13 @@ def frozen_heap() -> None:
 
 
 @pytest.fixture(autouse=True, scope="module")
-def unbound_lazy_clients() -> None:
-    """Let the lazy clients of each module choose their portal again.
+def closed_portal() -> Iterator[None]:
+    """Close the process's portal after each module, so that a leaked client cannot disturb later tests.
 
-    All lazy clients share the portal that the first of them used, until it closes. The process's portal never
-    closes, so they would ignore the portals and the virtual clocks of all later tests.
+    The lazy clients of the next module then choose their portal again. Otherwise they would keep the one that
+    the first of them used, and ignore the portals and the virtual clocks of all later tests.
     """
+    yield
+    while portal._portals_to_close:
+        portal._portals_to_close.pop().close()
     rebinding._abandon_portal()

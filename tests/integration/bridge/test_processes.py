@@ -55,7 +55,7 @@ sys.unraisablehook = report
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def server() -> Iterator[EmbeddedServer]:
     """A server in real time, for other processes. None of its threads stays for later tests."""
     # The tests list the children of a released lock, so the server must not delete the empty container.
@@ -66,12 +66,8 @@ def server() -> Iterator[EmbeddedServer]:
 
 @pytest.fixture(autouse=True)
 def zk(server: EmbeddedServer) -> Iterator[Client]:
-    """A client, which deletes the znodes that a test leaves on the shared server."""
     with connect(server.connect_string, timeout=60) as zk:
         yield zk
-        for name in zk.children("/"):
-            if name != "zookeeper":
-                zk.delete_recursive(f"/{name}")
 
 
 class Script:

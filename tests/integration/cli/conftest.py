@@ -1,4 +1,4 @@
-"""Fixtures for the command-line tests: a shared server in a thread, and functions that run commands on it."""
+"""Fixtures for the command-line tests: a server in a thread, and functions that run commands on it."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from tests.support.servers import HOST
 from tests.support.threaded_server import ThreadedServer
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture
 def lasting() -> Iterator[ThreadedServer]:
-    """A server that tests must not stop or damage."""
+    """A new server that runs until the test ends."""
     with ThreadedServer() as running:
         yield running
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture
 def server(lasting: ThreadedServer) -> str:
     """The server's address."""
     return lasting.address

@@ -6,21 +6,13 @@ import json
 import os
 import re
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from coord.storage.backup_file import load
-from coord.testing import server_in_thread
 from tests.integration.cli.results import Coord, Ran, Refused
-
-
-@pytest.fixture(scope="module")
-def server() -> Iterator[str]:
-    """One without the private znodes of other tests: a client that may not read them gets no backup."""
-    with server_in_thread() as server:
-        yield server.connect_string
 
 
 def test_a_file_is_replaced_only_by_force(ok: Coord, refused: Refused, tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from uuid import uuid4
 
@@ -10,19 +10,11 @@ import pytest
 
 from tests.integration.cli.results import Coord, Ran
 from tests.support.exports import PRIVATE, READ_ONLY, export_with_one_child
-from tests.support.threaded_server import ThreadedServer
 
 Run = Callable[[str], Ran]
 
 NO_PERMISSION = 4
 """The exit status."""
-
-
-@pytest.fixture(scope="module")
-def server() -> Iterator[str]:
-    """These tests leave znodes that the tests of other modules could not read."""
-    with ThreadedServer() as running:
-        yield running.address
 
 
 @pytest.fixture(autouse=True)

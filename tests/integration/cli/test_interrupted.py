@@ -28,6 +28,13 @@ COUNT = 6000
 
 
 @pytest.fixture(scope="module")
+def server() -> Iterator[str]:
+    """These tests share a server, because its large tree is costly to create."""
+    with ThreadedServer() as shared:
+        yield shared.address
+
+
+@pytest.fixture(scope="module")
 def large(server: str) -> str:
     """A subtree whose export is 3 MB."""
     create_many(server, "/large", COUNT, b"x" * 400)

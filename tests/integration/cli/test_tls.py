@@ -26,7 +26,7 @@ def certificate(authority: Authority) -> Path:
     return authority.issue(common_name="ann")
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def secure(server: str, authority: Authority) -> Iterator[str]:
     """The address of a port that demands a certificate."""
     with TlsFront(server, create_server_context(authority.server_settings())) as address:

@@ -60,10 +60,6 @@ class ClusterClient:
             async for view in views:
                 self._brokers = view.brokers
 
-    def replicas(self, partition: TopicPartition) -> tuple[int, ...]:
-        record = self.view.value.topics.get(partition.topic)
-        return () if record is None else record.replicas.get(partition.partition, ())
-
     async def call(self, broker_id: int, request: Json) -> Json:
         """Return a broker's reply to the request. Raises `RequestFailed`."""
         broker = self._brokers.get(broker_id)

@@ -71,6 +71,16 @@ class Scenario:
         self._producer = Producer(self._client, ORDERS, "message", monitor.count_message)
         self._actions = self._script()
         self.steps = [Step(title) for title, _ in self._actions]
+        # A step sets these ids and epochs for a later step.
+        self._shut_down: int
+        self._shut_down_epoch: int
+        self._killed: int
+        self._killed_server: int
+        self._killed_controller: int
+        self._frozen: int
+        self._frozen_epoch: int
+        self._frozen_controller: int
+        self._frozen_controller_epoch: int
 
     def _script(self) -> list[tuple[str, Callable[[], Awaitable[str]]]]:
         """Return the title of each step, and the method that runs and checks it."""
@@ -300,9 +310,9 @@ class Scenario:
         return self._describe_return(broker, old)
 
     async def _freeze_controller(self) -> str:
-        self._old, self._old_epoch = self._current_controller()
-        self._cluster.freeze(self._old)
-        return await self._wait_for_new_controller(self._old, self._old_epoch)
+        self._frozen_controller, self._frozen_controller_epoch = self._current_controller()
+        self._cluster.freeze(self._frozen_controller)
+        return await self._wait_for_new_controller(self._frozen_controller, self._frozen_controller_epoch)
 
     def _current_controller(self) -> tuple[int, int]:
         assert self._monitor.controller is not None
@@ -324,7 +334,7 @@ class Scenario:
 
     async def _resume_controller(self) -> str:
         old, last_write, writes_before = (
-            self._old,
+            self._frozen_controller,
             self._monitor.controller_writes[-1],
             len(self._monitor.controller_writes),
         )
@@ -339,7 +349,8 @@ class Scenario:
         )
         if self._monitor.controller_writes[writes_before - 1 :] != [last_write]:
             raise CheckFailed("the former controller's write was accepted")
-        return f"The server rejected the write that broker {old} made in controller epoch {self._old_epoch}."
+        epoch = self._frozen_controller_epoch
+        return f"The server rejected the write that broker {old} made in controller epoch {epoch}."
 
     async def _kill_controller(self) -> str:
         old, epoch = self._current_controller()

@@ -101,6 +101,7 @@ class Election:
     the candidates' znodes, and `path` if it does not exist yet, but not the ancestors of `path`.
     """
 
+    # These methods make `with election:` and `async with election:` raise an error with this advice.
     vars().update(no_block_hints("enter `election.lead()` instead, or call `election.run(fn)`"))
 
     def __init__(

@@ -118,6 +118,7 @@ class ReadWriteLock:
     the blocks has ended.
     """
 
+    # These methods make `with lock:` and `async with lock:` raise an error with this advice.
     vars().update(no_block_hints("enter `lock.read` or `lock.write` instead"))
 
     def __init__(

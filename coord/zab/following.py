@@ -178,7 +178,7 @@ class Following:
             self._ticks_left = self._peer.timing.peer_timeout
         elif self._epoch:
             self._ticks_left = self._peer.timing.join_timeout  # renewed while a long history arrives
-        elif self._peer.ticks - self._began_at < 3 * self._peer.timing.handshake_timeout:
+        elif self._peer.ticks - self._began_at < self._peer.timing.ping_renewal_limit:
             # The leader pings while it waits for a more distant voter. If this member left meanwhile, the
             # leader might never have both at once.
             self._ticks_left = self._peer.timing.handshake_timeout

@@ -259,7 +259,7 @@ class Leading:
             elif not self.has_active_quorum():
                 peer.start_election()
         elif self._ticks - self._step_began >= (
-            timing.join_timeout if self._quorum_has_epoch() else 2 * timing.handshake_timeout
+            timing.join_timeout if self._quorum_has_epoch() else timing.hello_timeout
         ):
             self._on_join_timeout()
 

@@ -21,8 +21,9 @@ class Timing:
     peer_timeout: int = PEER_TIMEOUT_ZAB_TICKS
     """The time without any message after which a leader or a follower is considered dead."""
     handshake_timeout: int = 20
-    """The time within which a follower must learn its leader's epoch. A leader waits twice as long for a
-    quorum of `Hello` messages. After each step of a link's handshake, at least this time remains for both."""
+    """The time within which a follower must learn its leader's epoch. After each step of a link's
+    handshake, at least this time remains for both the follower and the leader. "Elections over long
+    distances" in docs/design/consensus.md explains it, together with the two limits that derive from it."""
     join_timeout: int = 200
     """The time allowed for each step of discovery and synchronization, like ZooKeeper's `initLimit`."""
     finalize_wait: int = 2
@@ -40,3 +41,13 @@ class Timing:
         assert 1 <= self.handshake_timeout <= self.join_timeout
         assert self.finalize_wait >= 0
         assert 1 <= self.revote <= self.revote_max
+
+    @property
+    def hello_timeout(self) -> int:
+        """The time that a leader waits for a quorum of `Hello` messages."""
+        return 2 * self.handshake_timeout
+
+    @property
+    def ping_renewal_limit(self) -> int:
+        """For how long after the start of a follower's role the leader's pings renew `handshake_timeout`."""
+        return 3 * self.handshake_timeout

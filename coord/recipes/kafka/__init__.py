@@ -5,7 +5,7 @@ Start with `brokers`, and then read `controller`. The modules serve four kinds o
 - A broker: `brokers` registers it, `cluster_id` checks its cluster, and `disks` records its disk.
   `leadership` and `partition_grant` let it lead partitions, and `cleanup` lets it discard replicas.
   `isr_queue`, `isr_changes` and `topic_records` change the in-sync replicas. `views` and `topic_views` are
-  what it watches.
+  what it watches. `follower_tracker` and `replica_progress` track its followers and its high watermarks.
 - The controller: `controller_term` elects it, and `controller` is its loop, which works on a `topic_cache`.
   `standby` keeps that cache between terms.
   `partition_rules` has its algorithms. `partition_leaders`, `reassignments`, `topic_deletion` and

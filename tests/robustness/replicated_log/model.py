@@ -486,12 +486,15 @@ async def _wait_until_recovered(cluster: Cluster, client: ClusterClient, produce
     """Wait until all partitions acknowledge messages, and have three replicas that are all in sync."""
     began = trio.current_time()
 
+    def replicas(partition: TopicPartition) -> tuple[int, ...]:
+        record = client.view.value.topics.get(partition.topic)
+        return () if record is None else record.replicas.get(partition.partition, ())
+
     def has_recovered() -> bool:
         if not all(process.is_healthy for process in cluster.processes.values()):
             return False
         return producer.has_written_since(began) and all(
-            len(cluster.state(partition).isr) == len(client.replicas(partition)) == 3
-            for partition in PARTITIONS
+            len(cluster.state(partition).isr) == len(replicas(partition)) == 3 for partition in PARTITIONS
         )
 
     while not has_recovered():

@@ -6,8 +6,8 @@ BIN := $(VENV)/bin
 # The tests start thousands of Python processes. Without cached bytecode, each would compile coord again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo quick test test-slow test-all verify test-console test-java test-kerberos test-docs test-helm test-nightly test-zookeeper matrix nightly coverage \
-	test-interpreter test-oldest test-oldest-torch \
+.PHONY: help demo quick test test-slow test-all verify test-console test-java test-kerberos test-docs test-helm test-nightly test-release test-zookeeper matrix nightly coverage \
+	nightly-tools test-interpreter test-oldest test-oldest-torch \
 	lint lint-code format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
 	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
 .DEFAULT_GOAL := help
@@ -112,10 +112,17 @@ $(KUBERNETES)/bin/helm:
 test-helm: $(VENV)/.ready $(KUBERNETES)/bin/helm  ## the Helm chart, on a real Kubernetes API server (needs micromamba, which downloads 170 MB)
 	$(WITH_KUBERNETES) $(BIN)/python -m pytest -m "" $(PYTEST_OPTIONS) tests/integration/deployment/helm
 
-test-nightly: $(VENV)/.ready $(KUBERNETES)/bin/helm  ## every test, including the nightly ones, with many more examples
+nightly-tools: $(VENV)/.ready $(KUBERNETES)/bin/helm
 	-$(PIP) install --editable '.[nightly]'
 	-$(PIP) install --editable '.[kerberos]'
-	$(WITH_KUBERNETES) COORD_TEST_EXTENT=nightly $(PYTEST) -m "" --timeout 3600 -o faulthandler_timeout=3900
+
+LONG_TIMEOUTS := --timeout 3600 -o faulthandler_timeout=3900
+
+test-nightly: nightly-tools  ## every test, including the nightly ones, with many more examples
+	$(WITH_KUBERNETES) COORD_TEST_EXTENT=nightly $(PYTEST) -m "" $(LONG_TIMEOUTS)
+
+test-release: nightly-tools  ## before a release: the tests with the marker `nightly`, with the usual number of examples
+	$(WITH_KUBERNETES) $(PYTEST) -m nightly $(LONG_TIMEOUTS)
 
 test-oldest: $(VENV)/pyvenv.cfg  ## test the oldest allowed version of every dependency except PyTorch (ONLY=core or ONLY=frameworks)
 	$(BIN)/python -m tests.repository.oldest $(if $(ONLY),--only $(ONLY)) $(PYTEST_OPTIONS)

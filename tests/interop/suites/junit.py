@@ -32,6 +32,9 @@ _ZOOKEEPER_PROPERTIES: Final = (
     "-Dzookeeper.4lw.commands.whitelist=*",
     "-Dzookeeper.admin.enableServer=false",
 )
+_CLASS_PROPERTIES: Final = {"org.apache.zookeeper.test.BufferSizeTest": ("-Djute.maxbuffer=100",)}
+"""The properties that a class sets only after its first server has started. A server in another process needs
+them at its start."""
 
 
 @dataclass
@@ -87,6 +90,7 @@ class JUnit:
         command += [f"-Dtest.data.dir={self._data}"]
         command += [f"-Dcoord.python={sys.executable}", f"-Dcoord.forks={HERE / 'forks.py'}"]
         command += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=off", *_ZOOKEEPER_PROPERTIES]
+        command += _CLASS_PROPERTIES.get(name, ())
         command += ["-cp", f"{classes}{self._jars}/*", main, "execute", "--disable-banner", "--details=none"]
         command += [f"--select-class={name}", f"--reports-dir={directory}"]
         return command + [f"--exclude-methodname=.*#{test}" for test in left_out]

@@ -4,9 +4,16 @@ import java.io.File;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.net.ServerSocket;
+import java.nio.charset.StandardCharsets;
 import java.util.Collections;
 import java.util.Map;
 import java.util.TreeMap;
+import org.apache.zookeeper.KeeperException;
+import org.apache.zookeeper.Quotas;
+import org.apache.zookeeper.ZooDefs;
+import org.apache.zookeeper.ZooKeeper;
+import org.apache.zookeeper.data.ACL;
+import org.apache.zookeeper.data.Id;
 import org.apache.zookeeper.server.ServerCnxn;
 import org.apache.zookeeper.server.ServerCnxnFactory;
 import org.apache.zookeeper.server.ZooKeeperServer;
@@ -19,6 +26,9 @@ import org.apache.zookeeper.server.quorum.QuorumPeerConfig;
  * that the test passes is never started: only its directory and its settings are used.
  */
 public class CoordFactory extends ServerCnxnFactory {
+    private static final String SUPERUSER = "super:test"; // junit.py has the matching superDigest.
+    private static final int SESSION_MILLIS = 30_000;
+
     private InetSocketAddress address;
     private int connectionsMax;
     private CoordProcess server;
@@ -50,6 +60,20 @@ public class CoordFactory extends ServerCnxnFactory {
         server = new CoordProcess(directory.toPath(), config, host(), getLocalPort());
         server.spawn();
         server.awaitStart();
+        if (Boolean.getBoolean("zookeeper.enforceQuota")) {
+            grantQuotaPermission();
+        }
+    }
+
+    /** With enforceQuota, only the clients that the ACL of /zookeeper/quota names may change quotas. */
+    private void grantQuotaPermission() throws IOException, InterruptedException {
+        ACL localClients = new ACL(ZooDefs.Perms.ALL, new Id("ip", host()));
+        try (ZooKeeper client = new ZooKeeper(host() + ":" + getLocalPort(), SESSION_MILLIS, event -> {})) {
+            client.addAuthInfo("digest", SUPERUSER.getBytes(StandardCharsets.UTF_8));
+            client.setACL(Quotas.quotaZookeeper, Collections.singletonList(localClients), -1);
+        } catch (KeeperException failure) {
+            throw new IOException("the harness could not set the ACL of " + Quotas.quotaZookeeper, failure);
+        }
     }
 
     @Override

@@ -221,7 +221,14 @@ def _sasl(keys: Mapping[str, DeferredValue], required: bool, notes: Notes) -> Sa
         text = read_text(Path(jaas.text))
         for problem in typography_warnings(text, jaas.text):
             notes.warning(problem)
-        modules = parse_jaas(text, jaas.text).get(section)
+        sections = parse_jaas(text, jaas.text)
+        if not sections and not required:
+            notes.warning(
+                f"{jaas.where}: {jaas.text} has no sections, so SASL authentication is disabled; to enable "
+                f"it, add the section {section}"
+            )
+            return None
+        modules = sections.get(section)
         if modules is None and not is_for_other_program:
             raise ConfigError(f"{jaas.text}: has no section {section}")
         login = kerberos_login(modules or ())

@@ -29,6 +29,7 @@ pytestmark = [
 
 JAAS = "java.security.auth.login.config"
 JAAS_FILES = {
+    "empty": "",
     "digest": 'Server { a.DigestLoginModule required user_ann="only-for-this-test"; };',
     "client": 'Client { a.DigestLoginModule required user_ann="only-for-this-test"; };',
     "other": 'Server { a.DigestLoginModule required user_bob="only-for-this-test"; };',
@@ -199,6 +200,16 @@ def test_coord_may_get_rules_with_escapes_from_a_variable(host):
     host.start_zookeeper(f"-D{JAAS}=kerberos", option)
     config = host.config(f"{JAAS}=kerberos", environment={"SERVER_JVMFLAGS": option})
     assert "SASL options" not in refusal(config), "only the keytab is missing"
+
+
+def test_an_empty_jaas_file_does_not_replace_zookeepers_users(host):
+    host.start_zookeeper(f"-D{JAAS}=digest")
+    assert "SASL options that coord lacks" in refusal(host.config(f"{JAAS}=empty"))
+
+
+def test_both_servers_may_have_an_empty_jaas_file(host):
+    host.start_zookeeper(f"-D{JAAS}=empty")
+    assert take_over(host.config(f"{JAAS}=empty"))
 
 
 def test_coord_may_get_the_jaas_file_from_a_variable(host):

@@ -548,6 +548,40 @@ def test_a_jaas_file_has_the_section_that_counts(home: Home) -> None:
     assert "has no section Sever" in start.notes
 
 
+@pytest.mark.parametrize("text", ["", f"// {USERS}\n"])
+def test_a_jaas_file_without_sections_counts_as_no_file(home: Home, text: str) -> None:
+    jaas = home.directory / "empty"
+    jaas.write_text(text)
+    setting = f"java.security.auth.login.config={jaas}"
+    provider = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
+    for start in (home.start(setting), home.start(provider, f"-D{setting}")):
+        assert start.config is not None
+        assert start.config.sasl is None
+        assert f"{jaas} has no sections, so SASL authentication is disabled" in start.notes
+
+
+@pytest.mark.parametrize(
+    ("lines", "options", "error"),
+    [
+        ("sessionRequireClientSASLAuth=true", "", "has no section Server"),
+        ("", "-Dzookeeper.sessionRequireClientSASLAuth=true", "has no section Server"),
+        ("enforce.auth.enabled=true enforce.auth.schemes=sasl", "", "has no section Server"),
+        ("enforce.auth.enabled=true enforce.auth.schemes=digest,sasl", "", "has no section Server"),
+        ("enforce.auth.schemes=sasl", "", "has no effect without enforce.auth.enabled"),
+        ("sessionRequireClientSASLAut=true", "", "add sessionRequireClientSASLAuth=true"),
+        (f"{TWO} quorum.auth.serverRequireSasl=true", "", "add memberSecretFile"),
+    ],
+)
+def test_a_jaas_file_without_sections_does_not_satisfy_required_sasl(
+    home: Home, lines: str, options: str, error: str
+) -> None:
+    jaas = home.directory / "empty"
+    jaas.touch()
+    start = home.start(f"java.security.auth.login.config={jaas} {lines}", options)
+    assert start.config is None
+    assert error in start.notes
+
+
 def test_a_jaas_file_of_another_program_does_not_apply_to_clients(home: Home) -> None:
     """But who names a super user means this one."""
     for option in (

@@ -164,6 +164,8 @@ async def test_a_member_waits_for_the_one_whose_advertised_address_it_has_taken(
         await site.stop(1, 2)
         one, other = site.machines[1:]
         one.directory, other.directory = other.directory, one.directory
+        # Each disk keeps its --join value. With a new address and a new value, it would count as a copy.
+        one.name, other.name = other.name, one.name
         before = site.machines[0].member.server.replica.members.current
         site.start(1)
         await until(lambda: one.list.members)

@@ -20,6 +20,7 @@ import trio
 from coord import BadVersion, NodeExists, NoNode, NotEmpty, Stat, Watch
 from coord.client.compound_operations import filter_persistent, read_or_watch
 from coord.client.observer import expecting
+from coord.internal.backoff import ConflictBackoff, count_conflict
 from coord.internal.retry import Retry, idempotent
 from coord.recipes.base.kept_node import KeptNode
 from coord.recipes.base.open_path import warn_if_open
@@ -115,8 +116,9 @@ class Candidate(KeptNode):
     async def wait_for_seat(self, long_wait: LongWait) -> MemberRecord:
         """Return our record once it has a seat. Raises `NoNode` or `SessionExpired` if our znode is gone."""
         was_woken = False
+        backoff = ConflictBackoff()  # each attempt writes the organizer's znode, which looks like progress
         while True:
-            with Retry(BadVersion, new_session=False), self._zk.watch() as watch:
+            with Retry(new_session=False), self._zk.watch() as watch:
                 record = decode_member(self.path, *await self._zk.get(self.path, watch=watch))
                 if record.seat is not None:
                     return record
@@ -126,7 +128,10 @@ class Candidate(KeptNode):
                     await long_wait.wait(watch.wait)
                     was_woken = True
                 else:
-                    await self._organize(long_wait)
+                    try:
+                        await self._organize(long_wait)
+                    except (BadVersion, NoNode, NodeExists):  # for example, a candidate has left
+                        await backoff.after_conflict()
                     was_woken = False
 
     async def _count_all(self) -> int:
@@ -152,6 +157,7 @@ class Candidate(KeptNode):
                         await self._zk.create(path, attempt_id, acl=self._acl, ephemeral=True)
                 except NodeExists:
                     may_be_ours = False
+                    count_conflict(path)
                     return
                 self._has_organized = True
                 await self._form_group(long_wait)
@@ -170,8 +176,7 @@ class Candidate(KeptNode):
             if not seated:
                 break
         if len(records) >= self._znodes.count:
-            # After a conflict, such as a candidate that has left, the caller starts again.
-            with suppress(NoNode, NodeExists), expecting(self._zk, NoNode, BadVersion):
+            with expecting(self._zk, NoNode, BadVersion):
                 await self._write_seats(records[: self._znodes.count], parent.version)
 
     async def _wait_until_gone(self, path: str, long_wait: LongWait) -> None:

@@ -96,6 +96,35 @@ async def test_a_lock_does_not_spin_on_lost_connections():
     assert await spinning_faults(Lock, lambda op: (CLOSED,)) == []
 
 
+@pytest.mark.parametrize(
+    ("op", "error"),
+    [
+        (Op.CREATE, ErrorCode.NODE_EXISTS),
+        (Op.GET_CHILDREN, ErrorCode.NO_NODE),
+        (Op.GET_CHILDREN2, ErrorCode.NO_NODE),
+    ],
+)
+async def test_the_organizer_of_a_cyclic_barrier_slows_down_and_recovers(op, error):
+    async def pass_barrier():
+        async with recipes.CyclicBarrier(zk, "/barrier", 1):
+            pass
+
+    async with (
+        embedded_server() as server,
+        open_relay(server.connect_string, SpinDetector) as relay,
+        coord.connect(relay.hosts) as zk,
+    ):
+        await pass_barrier()  # this creates the parents
+        relay.errors[op] = error
+        relay.op = op
+        with trio.fail_after(2 * SECONDS), trio.CancelScope() as relay.scope:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(pass_barrier)
+                await trio.sleep(SECONDS)
+                relay.errors.clear()
+        assert not relay.has_spun
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("adapter", ADAPTERS, ids=lambda adapter: adapter.__name__)
 async def test_no_recipe_spins_on_lost_connections_or_sessions(adapter):

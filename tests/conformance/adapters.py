@@ -285,7 +285,7 @@ class Timetable(Holder):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(timetable.run)
                 while not await timetable.jobs():
-                    pass
+                    await trio.sleep(0.01)  # a busy loop would stop virtual time, and thus a worker's backoff
                 nursery.cancel_scope.cancel()
         await timetable.start("job")
 

@@ -195,6 +195,8 @@ async def test_an_operation_that_another_server_ignores_is_missing():
 )
 @OTHER_SERVERS
 async def test_every_recipe_works_or_fails_clearly_on_another_server(kind, lacks, adapter, caplog):
+    """Each lost session can delay a recipe by one session timeout, because its ephemeral znodes remain."""
+    lost_sessions_max = (FAILED_TRIALS_MAX + 1) * len(lacks)
     actor, seen = BriefActor(), Recorder()
     async with embedded_server() as server, open_relay(server.connect_string, kind) as relay:
         relay.closes_at = set(lacks)
@@ -207,7 +209,7 @@ async def test_every_recipe_works_or_fails_clearly_on_another_server(kind, lacks
                     nursery.start_soon(adapter(recipes, zk, "/recipe", actor, {}).use)
                     if adapter.needs_partner:
                         nursery.start_soon(adapter(recipes, peer, "/recipe", BriefActor(), {}).allow)
-                    with trio.fail_after(3 * zk.session.timeout):
+                    with trio.fail_after((3 + lost_sessions_max) * zk.session.timeout):
                         await actor.has_entered.wait()
                     nursery.cancel_scope.cancel()
             except* (Unimplemented, SessionExpired, ConnectionLost, recipes.GrantLost):
@@ -215,4 +217,4 @@ async def test_every_recipe_works_or_fails_clearly_on_another_server(kind, lacks
             except* trio.TooSlowError:  # a timetable logs the errors of one job, and continues
                 assert adapter.recipe == "Timetable"
                 assert "the server does not support create2" in caplog.text
-    assert len(seen.of("connected")) <= 1 + (FAILED_TRIALS_MAX + 1) * len(lacks)
+    assert len(seen.of("connected")) <= 1 + lost_sessions_max

@@ -1,12 +1,15 @@
 """The rules for changed schedules, in every small history of starts and stops.
 
 A history is a series of *phases*. In each of them, some of the schedules have a worker. The model knows when
-each worker was really running, and judges the planner's runs and records by that alone.
+each worker was really running, and judges the planner's runs and records by that alone. It accepts only
+the three exceptions in docs/reference/timetable_rules.md ("Limits of schedule changes"), and counts them.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from copy import copy
+from functools import cache
 from itertools import combinations
 from math import inf
 from typing import NamedTuple
@@ -23,7 +26,7 @@ from coord.recipes.timetables.planning import (
     end_run,
     next_step,
 )
-from coord.recipes.timetables.schedules import schedule_from
+from coord.recipes.timetables.schedules import TimesOfDay, schedule_from
 
 MIDNIGHT = 1797984000
 MINUTE = 60
@@ -49,6 +52,21 @@ SCHEDULES = {
     "three": [schedule_from(every=HOUR), at(80), schedule_from(every=2 * GRID)],
 }
 
+THREE_SCHEDULES = "a time is skipped among three schedules"
+NO_RECORD = "a time after an outage has no record"
+SECOND_ROLLBACK = "a second rollback catches up"
+EXCEPTIONS_MAX = {
+    ("shared times", "just after a time", 1, 4): {NO_RECORD: 5},
+    ("shared times", "just after a time", 100, 4): {NO_RECORD: 10, SECOND_ROLLBACK: 7},
+    ("shared times", "between two times", 1, 4): {NO_RECORD: 5},
+    ("shared times", "between two times", 100, 4): {NO_RECORD: 10},
+    ("three", "just after a time", 1, 3): {THREE_SCHEDULES: 36},
+    ("three", "just after a time", 100, 3): {THREE_SCHEDULES: 36},
+    ("three", "between two times", 1, 3): {THREE_SCHEDULES: 44},
+    ("three", "between two times", 100, 3): {THREE_SCHEDULES: 44},
+}
+"""How many histories may have each exception, by the arguments of `check_all_histories`. The default is 0."""
+
 
 class Stay(NamedTuple):
     """The time for which one worker was running."""
@@ -71,6 +89,8 @@ class History:
         """The reason for each scheduled time that was skipped."""
         self.are_lasting = False
         """Whether all schedules have had workers together for an hour, and none can have been forgotten."""
+        self.exceptions = frozenset()
+        """The documented exceptions to the rules that have occurred."""
 
     def __repr__(self):
         stays = [
@@ -168,16 +188,22 @@ class History:
         unhandled = [due for due in missed if due not in before.runs and due not in before.skips]
         for due, reason in skips.items():
             if reason == REPLACED:
-                assert self.was_served(others, due, due), f"{due} was skipped without a worker: {self}"
+                if not self.was_served(others, due, due):
+                    assert before.has_third_schedule_run(schedule, due), f"{due} was wrongly skipped: {self}"
+                    self.exceptions |= {THREE_SCHEDULES}
                 assert not self.are_lasting, f"a lasting schedule was replaced: {self}"
         for due in self.replaced_times(stop, unhandled, before):
-            assert due not in self.runs, f"a rollback has caught up on {due}: {self}"
+            if due in self.runs:
+                assert before.has_rollback_kept_shared_time(), f"a rollback has caught up on {due}: {self}"
+                self.exceptions |= {SECOND_ROLLBACK}
         if self.have_outlasted(others, stop):
             self.are_lasting = False
             return  # the schedule may have been forgotten
         for due in unhandled:
-            assert due in self.runs or due in self.skips, f"{due} has no outcome: {self}"
-            if due in missed[-self.missed :]:
+            if due not in self.runs and due not in self.skips:
+                assert before.was_forgotten_after_outage(earlier[-1]), f"{due} has no outcome: {self}"
+                self.exceptions |= {NO_RECORD}
+            elif due in missed[-self.missed :]:
                 assert due in self.runs or self.skips[due] == REPLACED, f"{due} has not run: {self}"
 
     def have_outlasted(self, stays, stop):
@@ -204,26 +230,55 @@ class History:
         late = [due for due in times if due < self.now - LATE_SECONDS]
         return [due for due in late if self.was_served(since, due, due + MINUTE)]
 
+    # -- the exceptions, which are judged just before a worker starts -----------------------------------
+
+    def has_third_schedule_run(self, schedule, due):
+        """Whether a second schedule had a worker at `due`, and shares the last run's time with a third."""
+        last_due = self.state.last.due_s
+        third, _ = self.runs[last_due]
+        present = {stay.schedule for stay in self.stays if stay.start <= due < stay.stop} - {schedule, third}
+        return third != schedule and any(self.schedules[second].has(last_due) for second in present)
+
+    def was_forgotten_after_outage(self, stay):
+        """Whether the schedule of `stay` was forgotten when an unused one returned first from an outage."""
+        *earlier, returned = self.stays
+        stops = [other.stop for other in earlier if other.schedule == returned.schedule]
+        was_unused = max(stops, default=inf) + HOUR < stay.stop
+        was_outage = max((other.stop for other in earlier), default=inf) + HOUR < returned.start
+        return was_unused and was_outage and self.schedules[stay.schedule].text not in self.state.schedules
+
+    def has_rollback_kept_shared_time(self):
+        """Whether the last start was a rollback just after a shared time, which is still in its backlog."""
+        *earlier, returned = self.stays
+        is_rollback = any(stay.schedule == returned.schedule for stay in earlier)
+        backlog = self.state.schedules[self.schedules[returned.schedule].text].backlog
+        recent = self.times(returned.schedule, returned.start - LATE_SECONDS, returned.start)
+        return is_rollback and any(due in backlog and due in self.runs for due in recent)
+
 
 def explore(history, phases):
-    """Try every continuation with this many phases and one further start. Return the number of histories."""
+    """Check and yield every continuation with this many phases and one further start."""
     numbers = range(len(history.schedules))
-    cases = 0
     for size in range(0 if history.stays else 1, len(numbers) + 1):
         for schedules in combinations(numbers, size):
             begun = history.branch()
             begun.change_workers(schedules)
-            cases += not phases
+            if not phases:
+                yield begun
             for seconds in DURATIONS if phases else ():
                 ended = begun.branch()
                 ended.pass_time(history.now + seconds)
-                cases += explore(ended, phases - 1)
-    return cases
+                yield from explore(ended, phases - 1)
 
 
 def check_all_histories(name, offset, missed, phases):
     schedules = SCHEDULES[name]
-    cases = explore(History(schedules, missed, MIDNIGHT + OFFSETS[offset]), phases)
+    cases = 0
+    exceptions = Counter()
+    for history in explore(History(schedules, missed, MIDNIGHT + OFFSETS[offset]), phases):
+        cases += 1
+        exceptions.update(history.exceptions)
+    assert exceptions <= Counter(EXCEPTIONS_MAX.get((name, offset, missed, phases), {}))
     choices = 2 ** len(schedules)
     assert cases == (choices - 1) * choices**phases * len(DURATIONS) ** phases
 
@@ -232,11 +287,14 @@ def test_short_histories():
     check_all_histories("hourly", "between two times", 1, phases=1)
 
 
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "depth", [pytest.param(0, marks=pytest.mark.slow), pytest.param(1, marks=pytest.mark.nightly)]
 )
 @pytest.mark.parametrize("missed", [1, 100])
 @pytest.mark.parametrize("offset", OFFSETS)
 @pytest.mark.parametrize("name", SCHEDULES)
-def test_all_histories(name, offset, missed, depth):
+def test_all_histories(name, offset, missed, depth, monkeypatch):
+    # Without a cache, this pure function takes most of the test's time.
+    monkeypatch.setattr(TimesOfDay, "after", cache(TimesOfDay.after))
     check_all_histories(name, offset, missed, phases=5 - len(SCHEDULES[name]) + depth)

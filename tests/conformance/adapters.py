@@ -284,8 +284,12 @@ class Timetable(Holder):
         if not await timetable.jobs():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(timetable.run)
-                while not await timetable.jobs():
-                    await trio.sleep(0.01)  # a busy loop would stop virtual time, and thus a worker's backoff
+                while True:  # polling would stop virtual time, and thus the backoff of another worker
+                    with self.zk.watch() as watch:
+                        await self.zk.exists(f"{self.path}/job/timetable", watch=watch)
+                        if await timetable.jobs():
+                            break
+                        await watch.wait()
                 nursery.cancel_scope.cancel()
         await timetable.start("job")
 

@@ -93,6 +93,8 @@ class View(NamedTuple):
     paths: frozenset[str]
     voters: frozenset[str]
     """The hosts of the voters in the server's configuration."""
+    is_voter: bool
+    """Whether the server's own id is a voter's. A replacement has a voter's host before it has its vote."""
 
 
 class Machine:
@@ -237,9 +239,9 @@ class Cluster:
             await zk.sync("/")
             paths = frozenset(f"/{name}" for name in await zk.children("/"))
             config = Membership.from_text((await zk.get("/zookeeper/config"))[0].decode())
-            self.views[machine] = View(
-                paths, frozenset(config.members[voter].host for voter in config.voters)
-            )
+            hosts = frozenset(config.members[voter].host for voter in config.voters)
+            member_id = zk.session.id >> 56  # The high byte names the member that opened the session.
+            self.views[machine] = View(paths, hosts, is_voter=member_id in config.voters)
 
         await on_each(self.running, write)
         await on_each(acknowledged, read)
@@ -265,7 +267,8 @@ class Cluster:
         """Whether `all_serve`, and the running servers are exactly the voters, at their current addresses."""
         addresses = sorted(machine.host.address for machine in self.running)
         return self.all_serve() and all(
-            sorted(self.network.records.get(host, [host])[0] for host in view.voters) == addresses
+            view.is_voter
+            and sorted(self.network.records.get(host, [host])[0] for host in view.voters) == addresses
             for view in self.views.values()
         )
 

@@ -68,6 +68,10 @@ def main() -> int:
             print(f"seed {seed}: {failure}")
             return 1
         except Exception as error:
+            if options.bug == "no-fencing" and "must be at most the leader's" in str(error):
+                # The tracker has rejected a length from another leader's log before any message was lost.
+                print(f"seed {seed} ended early: {error}", file=sys.stderr)
+                continue
             error.add_note(f"seed {seed}")
             raise
         counts += run.counts

@@ -68,7 +68,7 @@ class DiskCluster(Cluster):
         async with registration as process.me, trio.open_nursery() as process.handlers:
             process.broker = self._program.broker(zk, process.me, partial(self.send, process), disk.logs)
             process.handlers.start_soon(self._campaign, zk, process.id)
-            await process.broker.run()
+            await process.run_broker()
 
     def observe(self) -> None:
         """The premise of the other model does not hold here, so only the final logs are checked."""

@@ -108,10 +108,7 @@ class MetadataCluster(Cluster):
                 disk.cluster_id = process.me.cluster_id
                 process.broker = self._program.broker(zk, process.me, partial(self.send, process), disk)
                 process.handlers.start_soon(self.run_builtin_controller, zk, process.id)
-                try:
-                    await process.broker.run()
-                finally:
-                    process.broker = None
+                await process.run_broker()
         except* WrongCluster:
             self._record("refused brokers", process.id)
 

@@ -130,6 +130,13 @@ class Process:
     def is_healthy(self) -> bool:
         return self.broker is not None and self.is_connected.value and self.is_reachable.value
 
+    async def run_broker(self) -> None:
+        """Run the broker. Once it has ended, the process refuses requests, because `handlers` is closing."""
+        try:
+            await self.broker.run()
+        finally:
+            self.broker = None
+
 
 class Cluster:
     """The brokers, their network and their faults."""
@@ -174,7 +181,7 @@ class Cluster:
             process.registered_at = trio.current_time()
             process.broker = self._program.broker(zk, process.me, partial(self.send, process), process.logs)
             process.handlers.start_soon(self._campaign, zk, process.id)
-            await process.broker.run()
+            await process.run_broker()
 
     async def _campaign(self, zk: coord.Client, broker_id: int) -> None:
         if self._has_own_controller:

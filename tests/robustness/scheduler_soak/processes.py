@@ -59,6 +59,8 @@ class Processes:
             del self._running[who]
             if process.returncode is None:
                 process.kill()
+                with trio.CancelScope(shield=True):
+                    await process.wait()
 
     async def keep(self, name: str, command: Sequence[str]) -> None:
         """Restart the process whenever the test ends it. Raises RuntimeError if it exits by itself, or if its

@@ -117,6 +117,7 @@ class Candidate(KeptNode):
         """Return our record once it has a seat. Raises `NoNode` or `SessionExpired` if our znode is gone."""
         was_woken = False
         backoff = ConflictBackoff()  # each attempt writes the organizer's znode, which looks like progress
+        last_parent = None
         while True:
             with Retry(new_session=False), self._zk.watch() as watch:
                 record = decode_member(self.path, *await self._zk.get(self.path, watch=watch))
@@ -124,7 +125,11 @@ class Candidate(KeptNode):
                     return record
                 if was_woken:
                     await trio.sleep(random.uniform(0, HANDOVER_SECONDS_MAX))
-                if await self._count_all() < self._znodes.count or await self._watch_organizer(watch):
+                parent = await self._zk.exists(self._parent)
+                if parent != last_parent:  # candidates have come or gone, so the next attempt is a new one
+                    backoff = ConflictBackoff()
+                    last_parent = parent
+                if _count_all(parent) < self._znodes.count or await self._watch_organizer(watch):
                     await long_wait.wait(watch.wait)
                     was_woken = True
                 else:
@@ -133,11 +138,6 @@ class Candidate(KeptNode):
                     except (BadVersion, NoNode, NodeExists):  # for example, a candidate has left
                         await backoff.after_conflict()
                     was_woken = False
-
-    async def _count_all(self) -> int:
-        """The number of candidates and members."""
-        stat = await self._zk.exists(self._parent)
-        return 0 if stat is None else stat.num_children
 
     async def _watch_organizer(self, watch: Watch) -> bool:
         """Return whether there is an organizer. If so, `watch` fires when it stops."""
@@ -208,11 +208,18 @@ class Candidate(KeptNode):
     async def describe_wait(self) -> str:
         """Say who has arrived, or who keeps the next group from starting."""
         znodes = self._znodes
-        if not self._has_organized and (present := await self._count_all()) > SMALL_GROUP_MAX:
-            return f"{present} are waiting, or have not left the previous group"
+        if not self._has_organized:
+            present = _count_all(await self._zk.exists(self._parent))
+            if present > SMALL_GROUP_MAX:
+                return f"{present} are waiting, or have not left the previous group"
         records, _ = await znodes.read_members()
         others = [record for record in records if record.path != self.path]
         if seated := [record for record in others if record.seat is not None]:
             return f"{len(seated)} of the previous group have not left ({await znodes.describe(seated)})"
         names = f"this member; {await znodes.describe(others)}" if others else "this member"
         return f"{len(others) + 1} arrived ({names})"
+
+
+def _count_all(parent: Stat | None) -> int:
+    """Return the number of candidates and members."""
+    return 0 if parent is None else parent.num_children

@@ -10,11 +10,13 @@ import trio
 import coord
 import recipes
 from coord.errors import ErrorCode
+from coord.recipes.cyclic_barrier.layout import encode_member
 from coord.testing import embedded_server
 from coord.wire.records import Op
 from tests.conformance.adapters import ADAPTERS, Lock
 from tests.support.brief_actor import BriefActor
 from tests.support.faulty_relay import Relay, open_relay
+from tests.support.proxy import open_proxy
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -123,6 +125,32 @@ async def test_the_organizer_of_a_cyclic_barrier_slows_down_and_recovers(op, err
                 await trio.sleep(SECONDS)
                 relay.errors.clear()
         assert not relay.has_spun
+
+
+async def test_the_organizer_of_a_cyclic_barrier_does_not_pause_because_candidates_leave():
+    async def pass_barrier():
+        async with recipes.CyclicBarrier(zk, "/barrier", 1):
+            pass
+
+    async with (
+        embedded_server() as server,
+        open_proxy(server.connect_string) as proxy,
+        coord.connect(proxy.hosts) as zk,
+        coord.connect(server.connect_string) as peer,
+    ):
+        members = "/barrier/cyclic-barrier/members"
+        async with recipes.CyclicBarrier(peer, "/barrier", 1):
+            (name,) = await peer.children(members)
+            prefix = f"{members}/{name[:-10]}"
+            leavers = [await peer.create(prefix, encode_member(None, b""), sequential=True) for _ in range(22)]
+        began = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(pass_barrier)
+            for leaver in leavers:
+                await proxy.hold(Op.GET_CHILDREN).wait()  # the organizer has chosen the oldest candidate
+                await peer.delete(leaver)
+                proxy.let_pass()
+        assert trio.current_time() - began < 0.5
 
 
 @pytest.mark.nightly

@@ -24,6 +24,7 @@ import sys
 import threading
 import time
 from collections import Counter
+from functools import cache
 from pathlib import Path
 from struct import unpack_from
 from types import FrameType
@@ -180,11 +181,19 @@ def _wait_for_end_of_iteration(threads: list[ThreadCounts]) -> None:
         time.sleep(0.001)
 
 
+@cache
+def _find_view() -> ServerView:
+    """Search the heap only once. A slow report would rarely see the same counts twice between heartbeats."""
+    gc.unfreeze()  # `get_objects` omits frozen objects
+    (view,) = (candidate for candidate in gc.get_objects() if type(candidate) is ServerView)
+    gc.freeze()
+    return view
+
+
 def _reset_latencies() -> None:
     """Reset the statistics, as ``crst`` and ``srst`` do. Python allocates only integers above 256, so a slow
     machine's latencies would count as kept objects."""
-    gc.unfreeze()  # `get_objects` omits frozen objects
-    (view,) = (candidate for candidate in gc.get_objects() if type(candidate) is ServerView)
+    view = _find_view()
     for connection in view.connections:
         connection.stats.reset()
     view.stats.reset()

@@ -142,7 +142,9 @@ async def test_the_organizer_of_a_cyclic_barrier_does_not_pause_because_candidat
         async with recipes.CyclicBarrier(peer, "/barrier", 1):
             (name,) = await peer.children(members)
             prefix = f"{members}/{name[:-10]}"
-            leavers = [await peer.create(prefix, encode_member(None, b""), sequential=True) for _ in range(22)]
+            leavers = [
+                await peer.create(prefix, encode_member(None, b""), sequential=True) for _ in range(22)
+            ]
         began = trio.current_time()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(pass_barrier)

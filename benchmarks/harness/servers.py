@@ -69,7 +69,8 @@ KEEP_COMPILER_THREADS: Final = "-XX:-UseDynamicNumberOfCompilerThreads"
 COORD_COMMAND: Final = (sys.executable, "-m", "coord", "serve")
 GC_LOG_COMMAND: Final = (sys.executable, "-m", "benchmarks.harness.gc_log")
 STANDALONE_TICK_MS: Final = 10_000
-"""A session timeout is at most 20 ticks, and the recipes benchmark needs a timeout of 120 seconds."""
+STANDALONE_SESSION_MS_MAX: Final = 4 * 3600 * 1000
+"""A long session timeout keeps the pings of idle clients out of the counts of requests."""
 
 
 class Member:
@@ -387,7 +388,11 @@ def standalone_server(
     flavour: Flavour = Flavour.COORD, *, quick: bool = False
 ) -> Iterator[tuple[str, WarmUp]]:
     """Run one server for the client and recipes benchmarks, and yield its connection string and warm-up."""
-    config = {"tickTime": str(STANDALONE_TICK_MS), "minSessionTimeout": str(STANDALONE_TICK_MS)}
+    config = {
+        "tickTime": str(STANDALONE_TICK_MS),
+        "minSessionTimeout": str(STANDALONE_TICK_MS),
+        "maxSessionTimeout": str(STANDALONE_SESSION_MS_MAX),
+    }
     with Ensemble.temporary(flavour, 1, config=config) as ensemble:
         warm_up = WarmUp(jvms_of(ensemble.members), quick=quick)
         warm_up.run_steady_load(ensemble.addresses)

@@ -14,14 +14,17 @@ import trio.testing
 
 import coord
 from benchmarks.harness.sample import Counts, Sample, Window
-from benchmarks.harness.servers import standalone_server
+from benchmarks.harness.servers import STANDALONE_SESSION_MS_MAX, standalone_server
 from benchmarks.recipes import __main__ as recipes
 from benchmarks.recipes.scenarios import FULL, TINY, scenarios
 from benchmarks.recipes.table import Measured, Row, show
 
 
 @pytest.mark.nightly
-async def test_every_scenario_is_measured_with_both_libraries(capsys: pytest.CaptureFixture[str]) -> None:
+async def test_every_scenario_is_measured_with_both_libraries(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(recipes, "SESSION_SECONDS", STANDALONE_SESSION_MS_MAX / 1000)  # no ping may count
     with standalone_server() as (hosts, warm_up):
         server, rows = await recipes.measure(hosts, warm_up, TINY, 1)
         async with coord.connect(hosts) as zk:

@@ -16,8 +16,9 @@ from tests.support.waiting import WAIT_SECONDS, time_limit
 
 
 @pytest.fixture
-async def zk():
-    async with embedded_server() as server, coord.connect(server.connect_string) as client:
+async def zk(tick_time):
+    """In real time, a server with the default tick would never let all tasks be blocked for 20 ms."""
+    async with embedded_server(tick_time=tick_time) as server, coord.connect(server.connect_string) as client:
         yield client
 
 

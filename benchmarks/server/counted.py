@@ -36,6 +36,7 @@ from coord.server import timers
 from coord.server.disk import maintenance, writer
 from coord.server.disk.code_version import code_hash
 from coord.server.environment import Environment
+from coord.server.network import member_connections
 from coord.server.server import Server
 from coord.server.wall_clock import StableWallClock
 
@@ -54,6 +55,8 @@ TIMERS: Final = (
     (writer, "TRAILER_SECONDS"),
     (timers, "WATERMARK_SAVE_SECONDS"),
     (maintenance, "DIRECTORY_CHECK_SECONDS"),
+    (member_connections, "MEMBER_HEARTBEAT_SECONDS"),
+    (member_connections, "MEMBER_TCP_TIMEOUT_SECONDS"),  # the wait for those heartbeats
 )
 """The intervals of the server's frequent background jobs. Their number depends on time and not on requests,
 so a slow machine would count more of them. They are postponed beyond the end of the measurement."""
@@ -220,7 +223,7 @@ def main(config: str, *, pages: bool = False) -> None:
     code_hash()  # otherwise the server would compute it a second after startup, during the count
     for module, interval in TIMERS:
         assert hasattr(module, interval), f"{module.__name__}.{interval} was renamed"
-        setattr(module, interval, 3600.0)
+        setattr(module, interval, 3600)
     _stop_wall_clock()
     _set_may_linger(False)
     threads: list[ThreadCounts] = []

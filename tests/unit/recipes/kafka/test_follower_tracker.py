@@ -158,7 +158,9 @@ async def test_the_tracker_of_a_new_epoch_does_not_list_a_replica_that_a_move_ha
 
 
 @pytest.mark.slow
-async def test_trackers_share_one_watch_and_send_no_request_for_a_write(zk, hosts):
+async def test_trackers_share_one_watch_and_send_no_request_for_a_write(zk, hosts, monkeypatch):
+    # On Apache ZooKeeper, the leader's topic cache would otherwise reread the topics during the count.
+    monkeypatch.setattr("coord.recipes.caches.cache.REREAD_SECONDS_MIN", 3600)
     async with behind_proxy(hosts) as (proxy, own), broker(zk, 2) as follower, leading(own) as leader:
         await elect(zk, 1, 0)
         await elect(zk, 1, 0, partition=TopicPartition("orders", 1))

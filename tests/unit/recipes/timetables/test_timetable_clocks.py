@@ -24,6 +24,7 @@ async def test_a_clock_that_is_ahead_by_several_intervals_starts_no_run_early(zk
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("autojump_clock")
 @pytest.mark.parametrize("minutes_ahead", [10, -10])
 async def test_a_job_starts_on_time_after_the_clock_has_been_corrected(zk, minutes_ahead):
     delays = []

@@ -149,7 +149,7 @@ class PeerPolicy(NamedTuple):
     """Returns further members to ask for the leader, whether or not the log names them."""
     can_bootstrap_with: Callable[[int], bool] = _always
     """Whether the member, whose disk is empty, would bootstrap an ensemble with this one."""
-    is_being_contacted: Callable[[], bool] = lambda: False
+    is_being_contacted: Callable[[], bool] = bool  # returns False; the model checker cannot pickle a lambda
     """Whether another server's handshake with this member is in progress."""
     may_vote_for: Callable[[int], bool] = _always
     """Whether a seeded member may vote for the candidate (see `election.seeded_vote_counts`)."""

@@ -86,7 +86,7 @@ FRAMEWORK_TESTS = {
 
 TEST_TOOLS = (
     *("pytest>=9,<10", "pytest-trio", "pytest-asyncio", "pytest-timeout"),
-    *("hypothesis", "pexpect", "pyte"),
+    *("hypothesis", "pexpect", "pyte", "trustme"),
 )
 
 _REQUIREMENT = re.compile(r"(?P<name>[\w.-]+)(\[[\w,-]+\])?>=(?P<version>[\d.]+)(,<[\d.]+)?")
@@ -139,7 +139,7 @@ def environments(pyproject: Mapping[str, Any]) -> dict[str, Environment]:
         "core": Environment(
             versions=core,
             tests=_tests_of(core, CORE_TESTS),
-            tools=["freezegun", "httpx2", "kazoo", "opentelemetry-sdk", "prometheus-client", "trustme"],
+            tools=["freezegun", "httpx2", "kazoo", "opentelemetry-sdk", "prometheus-client"],
         ),
         # The test client of the oldest Starlette needs an httpx before 0.28, and leaves streams open. Old
         # frameworks use deprecated functions.

@@ -22,6 +22,7 @@ FEATURE_LEVELS = {
     "0.7.0": 8,
     "0.8.0": 8,
     "0.9.0": 8,
+    "0.10.0": 8,
 }
 """The highest feature level of each released version."""
 

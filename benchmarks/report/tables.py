@@ -18,6 +18,7 @@ from typing import Any, Final
 from benchmarks.harness.servers import Flavour
 from benchmarks.harness.warm_up import COMPILER_SHARE_MAX
 from benchmarks.server.measure import FAILOVER, TLS
+from coord.server.disk.recovery import PEER_WAIT_MS
 
 Data = Mapping[str, Any]
 """The JSON output of one run of `benchmarks.server`."""
@@ -29,6 +30,9 @@ _FOOTPRINT: Final = {
     "memory_bytes": "memory",
     "failover_seconds": "failover time",
 }
+_BOOTSTRAP_WAIT: Final = (
+    f" (a new coord ensemble waits for {PEER_WAIT_MS / 1000:g} s on purpose, but a restarted one does not)"
+)
 
 
 def cold_rows(data: Data) -> list[str]:
@@ -164,8 +168,12 @@ def _footprint_table(runs: Mapping[str, Data]) -> str:
     lines = [["Measurement", *(Flavour(kind).full_name for kind in kinds)], ["---", *["---:"] * len(kinds)]]
     for heading, data in runs.items():
         sides = [data["sides"][kind] for kind in kinds]
+        remark = _BOOTSTRAP_WAIT if int(data["members"]) > 1 else ""
         lines += [
-            [f"{heading}: startup time", *(f"{median(side['start_seconds']):.2f} s" for side in sides)],
+            [
+                f"{heading}: startup time{remark}",
+                *(f"{median(side['start_seconds']):.2f} s" for side in sides),
+            ],
             [
                 f"{heading}: memory",
                 *(f"{median(side['memory_bytes']) / 1e6:,.0f} MB" for side in sides),

@@ -14,8 +14,14 @@ from benchmarks.report.__main__ import DATA, DOCUMENTS, TLS_DOCUMENTS
 from benchmarks.report.tables import BEGIN, END, by_encryption, figures, not_ahead, with_figures
 
 
-def _data(**sides: dict[str, Any]) -> dict[str, Any]:
-    return {"machine": "2 cores", "versions": "coord 1", "date": "2026-01-31", "sides": sides}
+def _data(members: str = "1", **sides: dict[str, Any]) -> dict[str, Any]:
+    return {
+        "machine": "2 cores",
+        "versions": "coord 1",
+        "date": "2026-01-31",
+        "members": members,
+        "sides": sides,
+    }
 
 
 def _side(factor: float, kills: int) -> dict[str, Any]:
@@ -55,6 +61,12 @@ def test_a_table_has_medians_ratios_and_the_rows_in_which_coord_is_behind() -> N
     assert "*reads <1x1>* (one server: 1.00 times the throughput and 1.00 times the p99 latency)" in text
     assert "*reads <1x1>* (three members" not in text
     assert "2 cores. coord 1. Medians of 3 rounds, 2026-01-31." in text
+
+
+def test_only_the_startup_of_an_ensemble_mentions_the_wait() -> None:
+    text = figures({"Three members": _data("3", coord=_side(1, 3)), "One server": _data(coord=_side(1, 0))})
+    assert "| Three members: startup time (a new coord ensemble waits for 1.5 s on purpose" in text
+    assert "| One server: startup time | 1.00 s |" in text
 
 
 LEANER = {"start_seconds": [0.5], "memory_bytes": [25_000_000], "failover_seconds": [0.1]}

@@ -45,7 +45,7 @@ class CertificateMonitor:
         """Return the certificates in order of expiry. Files that have changed are read again."""
         used_for: dict[Validity, list[str]] = {}
         for port in self._ports:
-            for validity in port.refresh():
+            for validity in set(port.refresh()):
                 used_for.setdefault(validity, []).append(port.name)
         return [CertificateInUse(validity, ",".join(names)) for validity, names in sorted(used_for.items())]
 

@@ -119,12 +119,13 @@ async def test_commands_metrics_and_probes(caplog: pytest.LogCaptureFixture) -> 
         assert (await port.get("/nothing")).status == 404
 
 
+@pytest.mark.parametrize("lifetimes", [(1, 3, 2), (1, 3, 3)])
 async def test_the_metrics_show_the_latest_crl_of_a_ca(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, lifetimes: tuple[int, ...]
 ) -> None:
     authority = Authority(tmp_path)
     now = datetime.now(UTC).replace(microsecond=0)
-    for days in 1, 3, 2:
+    for days in lifetimes:
         authority.revoke(begins=now, ends=now + timedelta(days=days))
     config = Config(secure_client_port=0, tls=authority.server_settings(check_revoked=True))
     view = FakeView(certificates=CertificateMonitor(config).in_use())

@@ -5,6 +5,7 @@
 ``joined/``    the data directory of member 2, which joined an ensemble that member 1 then left
 ``archived/``  the data and the archive of a ``member`` and a ``standalone`` server, at feature level 8
 ``brokers/``   the inventories of two brokers, from which the release recovered ``/shop`` in ``local/``
+``eligible/``  the data directory of a server at which two brokers are registered with `min_in_sync`
 ``backup``     the output of ``coord backup`` for that ensemble
 ``export.*``   the output of ``coord export``, in both formats
 ``schedules``  the znodes of two jobs with replaced schedules, which `stored_schedules` describes
@@ -45,10 +46,12 @@ from coord.contrib.apscheduler import OnceExecutor
 from coord.contrib.celery import Scheduler
 from coord.recipes import CURATOR, KAZOO, BarrierBroken, BrokerRegistry, CyclicBarrier, TopicPartition
 from coord.storage.metadata_files import load_owner, save_owner
+from coord.testing import embedded_server
 from tests.repository.released.server_interface import HOST, four_letter_word, running, serving
 from tests.repository.released.stored_schedules import write_schedules
 from tests.support.archives import pack
 from tests.support.waiting import WAIT_SECONDS, wait_until
+from tests.unit.recipes.kafka import test_eligible_leaders
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, until_led, until_view
 from tests.unit.recipes.kafka.test_last_in_sync import fail_in_turn
 from tests.unit.recipes.kafka.test_replica_removals import cleaning, create_orders, move
@@ -229,6 +232,31 @@ async def fail_brokers(hosts: str) -> None:
     async with coord.connect(f"{hosts}#/failed") as zk:
         await zk.ensure_chroot()
         await fail_in_turn(zk, 1, 3, 2, 4)
+
+
+async def store_eligible_replica(data: Path, sample: Path) -> None:
+    """The brokers of "orders" have `min_in_sync=2`, and fail in the order 1, 2 and 3. While no controller
+    runs, brokers 1 and 2 return. Only broker 2 is an eligible replica.
+
+    Registrations are ephemeral, so `sample` is a copy of `data` from before their session ends. A server that
+    opens the sample restores that session, whose timeout is longer than any test.
+    """
+    session_seconds = 3600
+    async with (
+        embedded_server(data_dir=data, max_session_timeout=session_seconds) as server,
+        coord.connect(server.connect_string, timeout=session_seconds) as zk,
+    ):
+        await test_eligible_leaders.fail_in_turn(zk, min_in_sync=2)
+        async with (
+            broker(zk, 1, disk_id="first", min_in_sync=2),
+            broker(zk, 2, disk_id="first", min_in_sync=2),
+        ):
+            _copy_without_sockets(data, sample)
+
+
+def _copy_without_sockets(data: Path, sample: Path) -> None:
+    sockets = [path.name for path in data.glob("coord/*") if path.is_socket()]
+    shutil.copytree(data, sample, ignore=shutil.ignore_patterns(*NOT_IN_SAMPLES, *sockets))
 
 
 def write_inventories(directory: Path) -> None:
@@ -473,6 +501,7 @@ def write_samples(archive: Path) -> None:
             assert run_apscheduler(hosts) == ["cron", "date", "interval", "without id"]
             (samples / "znodes").write_text(json.dumps(znodes(zk)))
         trio.run(write_schedules, samples / "schedules", clock=MockClock(autojump_threshold=0.005))
+        trio.run(store_eligible_replica, scratch / "eligible", samples / "eligible")
         _write_joined_member(samples, scratch)
         for kind in ARCHIVING_SERVERS:
             _write_archive(scratch / "archived" / kind)

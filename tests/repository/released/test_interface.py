@@ -31,6 +31,7 @@ RELEASES = (
     "078973dc",
     "8b1f3dc6",
     "922dc947",
+    "6df5bac4",
 )
 
 NOT_FOR_PROGRAMS = {

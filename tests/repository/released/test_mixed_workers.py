@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "922dc947ff5f8e0dafd786868c1ab8c3872cea73"
+RELEASE = "6df5bac4f157b69612c903e6484014843576e99e"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

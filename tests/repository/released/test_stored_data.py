@@ -30,7 +30,8 @@ from coord.recipes import (
     Topics,
 )
 from coord.recipes.cyclic_barrier.layout import decode_state
-from coord.recipes.kafka.records import NO_LEADER
+from coord.recipes.kafka.records import NO_LEADER, broker_path, state_path
+from coord.recipes.kafka.views import read_all_registrations
 from coord.recipes.timetables.layout import JobState
 from coord.storage.metadata_files import load_lineage
 from coord.testing import embedded_server, server_in_thread
@@ -43,7 +44,16 @@ from tests.repository.released.stored_schedules import PATH, open_schedules, run
 from tests.support.archives import unpack
 from tests.support.servers import free_ports
 from tests.support.waiting import until, wait_until
-from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, info, until_led, until_view
+from tests.unit.recipes.kafka.kafka_cluster import (
+    ORDERS,
+    broker,
+    controlled,
+    info,
+    until_led,
+    until_view,
+    written,
+)
+from tests.unit.recipes.kafka.test_disk_ids import settle
 from tests.unit.recipes.kafka.test_last_in_sync import ask_operator, departed, winner
 from tests.unit.recipes.kafka.test_replica_removals import cleaning
 
@@ -57,6 +67,7 @@ RELEASES = (
     "078973dc",
     "8b1f3dc6",
     "922dc947",
+    "6df5bac4",
 )
 """The releases that have samples, oldest first."""
 
@@ -337,6 +348,36 @@ async def test_an_unclean_election_prefers_the_replica_that_was_last_in_sync(own
         assert await winner(zk, ask_operator, 1, 2, 3) == 2
 
 
+@since("6df5bac4")
+async def test_a_controller_elects_the_eligible_replica_outside_the_isr(own_samples: Path) -> None:
+    """The election needs both the partition's `complete_since` and the minimum that broker 2 registered."""
+    async with (
+        embedded_server(data_dir=own_samples / "eligible") as server,
+        coord.connect(server.connect_string, timeout=40) as zk,
+    ):
+        registrations = await read_all_registrations(zk, "")
+        assert registrations.minimums == {1: 2, 2: 2}
+        released = await written(zk, state_path(*ORDERS))
+        assert (released["leader"], released["isr"]) == (NO_LEADER, [3])
+
+        async with controlled(zk) as topics:
+            state = await until_led(topics, 2)
+        assert state.isr == (2,)
+        elected = await written(zk, state_path(*ORDERS))
+        assert elected["complete_since"][0] == released["complete_since"][0], "the ISR is below the minimum"
+
+
+@since("6df5bac4")
+async def test_a_replica_that_left_the_isr_before_complete_since_is_not_elected(own_samples: Path) -> None:
+    async with (
+        embedded_server(data_dir=own_samples / "eligible") as server,
+        coord.connect(server.connect_string, timeout=40) as zk,
+    ):
+        await zk.delete(broker_path(2))
+        assert list(await BrokerRegistry(zk).brokers()) == [1]
+        assert await settle(zk) == (NO_LEADER, (3,))
+
+
 @pytest.mark.slow
 @since("a513bfd2")
 async def test_inventories_recover_the_same_metadata_as_in_the_release(own_samples: Path) -> None:
@@ -442,13 +483,13 @@ def test_a_member_continues_its_lineage(own_samples: Path) -> None:
         stored_data.joining(own_samples / "joined", ports, ports[1:2]),
         blocking.connect(f"{HOST}:{ports[2]}") as zk,
     ):
-        written = zk.set("/app/config", b"new").mzxid
+        mzxid = zk.set("/app/config", b"new").mzxid
         # A member saves its watermark in the background, and gives the last save only a second.
-        wait_until(lambda: load_lineage(directory)[2] >= written, "the watermark is saved")
+        wait_until(lambda: load_lineage(directory)[2] >= mzxid, "the watermark is saved")
     _, later_tags, later_watermark = load_lineage(directory)
     assert later_tags[: len(tags)] == tags
     assert len(later_tags) > len(tags)
-    assert later_watermark >= written > watermark
+    assert later_watermark >= mzxid > watermark
 
 
 @pytest.mark.slow

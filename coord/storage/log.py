@@ -99,6 +99,11 @@ class Log:
         """The zxid before the first record: 0, or that of a snapshot."""
         return read_header(self._closed[0].path) if self._closed else self.last_zxid
 
+    @property
+    def durable_zxid(self) -> int:
+        """The last zxid that is known to be durable. After a failed write, it is below `last_zxid`."""
+        return self.last_zxid if self._appender is None else self._appender.segment.last_zxid
+
     # -- writing ----------------------------------------------------------------------------------------
 
     @property
@@ -301,8 +306,16 @@ def _make_durable(scan: SegmentScan) -> None:
 
 
 def _truncate_file(path: Path, size: int) -> None:
-    """Truncate the file durably. It may already have this size without the size being durable."""
-    fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+    """Truncate the file durably. It may already have this size without the size being durable. Such a file
+    may be read-only, because it is a hard link to an archived one."""
+    try:
+        fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+    except PermissionError:
+        if path.stat().st_size != size:
+            raise
+        with path.open("rb") as file:
+            sync_data(file.fileno())
+        return
     try:
         os.ftruncate(fd, size)
         sync_data(fd)

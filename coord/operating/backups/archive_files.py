@@ -106,13 +106,15 @@ def _locked(directory: Path) -> Iterator[None]:
 
 
 def _open_lock(path: Path) -> BinaryIO:
-    """Open the lock file. Replace an inaccessible one that belongs to root, which version 0.9.0 leaves behind
-    if root starts it. Raises `OSError`."""
+    """Open the lock file, which may be read-only. Replace an inaccessible one that belongs to root, which
+    version 0.9.0 leaves behind if root starts it. Raises `OSError`."""
     try:
         return open(path, "ab", opener=open_private)
     except PermissionError:
-        if not path.exists() or path.stat().st_uid != 0:
+        if not path.exists():
             raise
+        if path.stat().st_uid != 0:
+            return path.open("rb")
     path.unlink(missing_ok=True)
     return open(path, "ab", opener=open_private)
 

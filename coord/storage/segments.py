@@ -241,6 +241,19 @@ def scan_segment(path: Path, sealed: bool) -> SegmentScan:
     return SegmentScan(segment, end, end if sealed else durable_end, dropped)
 
 
+def scan_live_segment(path: Path, sealed: bool) -> SegmentScan:
+    """Like `scan_segment`, for a file to which a server may be appending. Records that arrive during a scan
+    make its end look corrupt, so damage counts only if two scans find it at the same offset."""
+    previous_offset = None
+    while True:
+        try:
+            return scan_segment(path, sealed)
+        except StorageDamaged as damage:
+            if damage.offset == previous_offset:
+                raise
+            previous_offset = damage.offset
+
+
 def find_end(segment: Segment, after_zxid: int) -> tuple[int, int]:
     """Return the end offset and the last zxid of the last record that ends at or before `after_zxid`.
 

@@ -9,28 +9,30 @@ to the directory at the same time.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import combinations
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from coord.errors import CoordError
 from coord.internal.formatting import local_time
 from coord.operating.backups.archive_history import MEMBER_DIRECTORY, History, load_history
 from coord.state.machine import Machine
 from coord.storage import snapshots
-from coord.storage.damaged_log import require_no_gap
+from coord.storage.damaged_log import has_header, require_intact_end, require_no_gap
 from coord.storage.files import FileGone, StorageDamaged, UnknownFormat, wrap_os_errors
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR
-from coord.storage.segments import first_zxid_of, read_header, read_valid_prefix, scan_segment, segment_paths
+from coord.storage.segments import first_zxid_of, read_header, read_valid_prefix, segment_paths
 from coord.storage.unfinished import require_finished
 from coord.wire.log_entry import Batch
+
+T = TypeVar("T")
 
 _ENSEMBLE: Final = re.compile(r"[0-9a-f]{16}")
 
 
 _RETRIES_MAX: Final = 5
-"""How often the files are listed again if a server purges one of them during the replay."""
+"""How often the files are listed again if a server purges one of them while they are read."""
 
 
 class DataNotFound(CoordError):
@@ -122,12 +124,17 @@ def replay(
     Return the state and the timestamp of its last entry, which is 0 if only a snapshot was needed. Raises
     `DataNotFound` if the files do not cover that point, and `StorageDamaged` at a gap.
     """
+    return retry_after_purge(lambda current: _replay(current, until_zxid, until_ms), files)
+
+
+def retry_after_purge(read: Callable[[DataFiles], T], files: DataFiles) -> T:
+    """Return `read(files)`. If a server purges one of the files meanwhile, list them again and start over."""
     for _ in range(_RETRIES_MAX):
         try:
-            return _replay(files, until_zxid, until_ms)
+            return read(files)
         except FileGone:
             files = find_files(files.path)
-    return _replay(files, until_zxid, until_ms)
+    return read(files)
 
 
 def _replay(files: DataFiles, until_zxid: int | None, until_ms: int | None) -> tuple[Machine, int]:
@@ -196,8 +203,14 @@ def _zxid_at(files: DataFiles, until_ms: int) -> int:
 
 
 def read_batches(segments: list[Path], after_zxid: int) -> Iterator[Batch]:
-    """Yield the log records (batches of entries) after `after_zxid`. Raises `StorageDamaged` at a gap that is
-    followed by further entries, and at the end if entries that were durable cannot be read."""
+    """Like `read_log`, but decode the records."""
+    for _, record in read_log(segments, after_zxid):
+        yield Batch.decode(record)
+
+
+def read_log(segments: list[Path], after_zxid: int) -> Iterator[tuple[int, bytes]]:
+    """Yield the last zxid and the payload of each record after `after_zxid`. Raises `StorageDamaged` at a gap
+    that is followed by further entries, and at the end if entries that were durable cannot be read."""
     needed: list[Path] = []
     following: dict[Path, int] = {}  # directory -> first zxid of the next segment there
     for path in reversed(segments):
@@ -206,12 +219,14 @@ def read_batches(segments: list[Path], after_zxid: int) -> Iterator[Batch]:
             needed.append(path)
         following[path.parent] = first_zxid_of(path)
     if len(following) > 1:  # Another member may have the entries of a damaged file.
-        needed = [path for path in needed if _has_header(path)]
-    yield from map(Batch.decode, _read_one_history(reversed(needed), after_zxid))
-    _require_one_intact({path.parent: path for path in segments}.values())
+        needed = [path for path in needed if has_header(path)]
+    elif needed and needed[0].parent.name == LOG_DIR and not has_header(needed[0]):
+        del needed[0]  # The first write of a server's newest segment may be torn.
+    yield from _read_one_history(reversed(needed), after_zxid)
+    _require_one_intact([path for path in segments if path.parent == parent] for parent in following)
 
 
-def _read_one_history(segments: Iterable[Path], after_zxid: int) -> Iterator[bytes]:
+def _read_one_history(segments: Iterable[Path], after_zxid: int) -> Iterator[tuple[int, bytes]]:
     """Yield each record after `after_zxid` once. Raises `StorageDamaged` at a gap, and at a segment that
     contradicts the last record so far."""
     position, last_record = after_zxid, b""
@@ -221,7 +236,7 @@ def _read_one_history(segments: Iterable[Path], after_zxid: int) -> Iterator[byt
             raise _other_history(path, position)
         for _, last_zxid, record in read_valid_prefix(path):
             if last_zxid > position:
-                yield record
+                yield last_zxid, record
                 position, last_record = last_zxid, record
             elif last_zxid == position and last_record not in (b"", record):
                 raise _other_history(path, position)
@@ -236,22 +251,12 @@ def _other_history(path: Path, zxid: int) -> StorageDamaged:
     )
 
 
-def _has_header(path: Path) -> bool:
-    try:
-        read_header(path)
-    except UnknownFormat:
-        raise
-    except StorageDamaged:
-        return False
-    return True
-
-
-def _require_one_intact(newest: Iterable[Path]) -> None:
-    """Raise `StorageDamaged` unless at least one member's newest segment is intact."""
+def _require_one_intact(logs: Iterable[list[Path]]) -> None:
+    """Raise `StorageDamaged` unless the end of at least one member's log is intact."""
     damage = None
-    for path in newest:
+    for segments in logs:
         try:
-            scan_segment(path, sealed=False)
+            require_intact_end(segments)
             return
         except UnknownFormat:
             raise

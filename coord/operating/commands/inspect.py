@@ -25,13 +25,14 @@ from coord.operating.backups.archive_reader import (
     lacks_log,
     read_batches,
 )
+from coord.operating.backups.lost_writes import WritesLost, require_no_lost_writes
 from coord.replica.audit import digest_names, names_of
 from coord.replica.request_parts import parts_of
 from coord.state.snapshot_codec import SnapshotScanner
 from coord.storage import backup_file, metadata_files, snapshots
 from coord.storage.files import FileGone, StorageDamaged, total_size, wrap_os_errors
 from coord.storage.metadata_files import SNAPSHOT_DIR, add_version_hint
-from coord.storage.segments import first_zxid_of, read_valid_prefix, scan_segment
+from coord.storage.segments import first_zxid_of, read_valid_prefix, scan_live_segment
 from coord.storage.unfinished import is_unfinished
 from coord.wire.log_entry import Batch
 from coord.wire.paths import ROOT
@@ -119,7 +120,8 @@ For a data directory, the first line has the highest fencing token that its hist
 size. Rejected requests (with a wrong version, for example) are included. If the server has a separate
 dataLogDir, pass that directory as PATH.
 
-Exit status: 0 if everything is intact, 1 if a file is damaged or unreadable, 2 for invalid arguments.
+Exit status: 0 if everything is intact, 1 if a file is damaged, unreadable or missing, 2 for invalid
+arguments.
 """
 
 Print = Callable[[str, dict[str, Any]], None]
@@ -131,8 +133,13 @@ class Inspector:
         self.is_intact = True
         self._report = report
         self._depth = depth
+        self._reported_damage: set[str] = set()
 
     def report_damage(self, error: CoordError) -> None:
+        """Report the error, unless an earlier pass over the files has found it."""
+        if str(error) in self._reported_damage:
+            return
+        self._reported_damage.add(str(error))
         self.is_intact = False
         location = (
             {"file": str(error.file), "offset": error.offset} if isinstance(error, StorageDamaged) else {}
@@ -155,6 +162,7 @@ class Inspector:
             for number, segment in enumerate(files.segments, start=1):
                 is_newest = number == len(files.segments) or files.segments[number].parent != segment.parent
                 self._attempt(self._segment, segment, not is_newest)
+            self._attempt(self._lost_writes, path)
             if files.snapshots:
                 # List the files again, because the server may have purged the previous newest snapshot.
                 newest = find_files(path).snapshots[0]
@@ -195,6 +203,13 @@ class Inspector:
                 {"file": str(coord_dir / "epochs"), "kind": "epochs", "highest_token": str(token)},
             )
 
+    def _lost_writes(self, directory: Path) -> None:
+        try:
+            require_no_lost_writes(directory)
+        except WritesLost as lost:
+            self.report_damage(lost.evidence)
+            print(f"coord inspect: {lost.advice}", file=sys.stderr)
+
     def _snapshot(self, path: Path) -> None:
         snapshot, size = snapshots.verify(path), total_size([path])
         self._report(
@@ -203,7 +218,7 @@ class Inspector:
         )
 
     def _segment(self, path: Path, has_successor: bool) -> None:
-        size, scan = total_size([path]), scan_segment(path, has_successor)
+        size, scan = total_size([path]), scan_live_segment(path, has_successor)
         first = last = None
         for first_zxid, last_zxid, payload in read_valid_prefix(path):
             first, last = first or (first_zxid, payload), (last_zxid, payload)
@@ -264,8 +279,13 @@ class Inspector:
 
     def print_log(self, path: Path, below: str) -> None:
         """Print the logged requests for the znode `below` and its descendants. Continue after damage."""
-        segments = _segments_in(path) if path.is_dir() else [_require_segment(path)]
-        reported = ""
+        if path.is_dir():
+            self._print_segments(_segments_in(path), below)
+            self._attempt(self._lost_writes, path)
+        else:
+            self._print_segments([_require_segment(path)], below)
+
+    def _print_segments(self, segments: list[Path], below: str) -> None:
         while segments:
             try:
                 for batch in read_batches(segments, first_zxid_of(segments[0]) - 1):
@@ -275,9 +295,7 @@ class Inspector:
             except FileGone as purged:  # All earlier segments were purged, too.
                 segments = segments[segments.index(purged.file) + 1 :]
             except StorageDamaged as gap:
-                if str(gap) != reported:
-                    self.report_damage(gap)
-                reported = str(gap)
+                self.report_damage(gap)
                 # Damage at byte 0 means a gap before this file, so continue with the file. If it is the first
                 # one, it is unreadable itself, so skip it. Any other damage is raised only after everything
                 # readable has been printed.

@@ -118,7 +118,7 @@ def _export_to_zookeeper(file: Path, directory: Path) -> int:
     try:
         zookeeper_files.require_empty_export_target(directory)
         with tuned_collector():
-            machine = _read_coord_state(config)
+            machine = _read_coord_state(config, file)
             zxid, sessions = machine.zxid, machine.sessions
             path = zookeeper_files.export_state(machine, directory)
     except CoordError as error:
@@ -147,7 +147,7 @@ def _export_to_zookeeper(file: Path, directory: Path) -> int:
     return 0
 
 
-def _read_coord_state(config: Config) -> Machine:
+def _read_coord_state(config: Config, zoo_cfg: Path) -> Machine:
     """Read a stopped server's state. Raises `DataMissing`, `DirectoryInUse` and `StorageFailed`."""
     coord_dir, coord_log_dir = coord_directories_of(config)
     require_finished(coord_dir)
@@ -161,7 +161,9 @@ def _read_coord_state(config: Config) -> Machine:
             f"{coord_dir} belongs to a member that had lost data; use another member's directory"
         )
     if state.lost:
-        raise DataMissing("; ".join(state.lost))
+        command = shlex.join(["coord", "salvage", str(zoo_cfg), "--write"])
+        advice = f"If no intact copy exists, run `{command}` to keep what is there, and repeat the migration"
+        raise DataMissing(f"{'; '.join(state.lost)}. {advice}")
     return state.machine
 
 

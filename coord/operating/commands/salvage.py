@@ -30,6 +30,7 @@ from coord.operating.backups.rollback_epoch import RAISE_OPTION, add_raise_optio
 from coord.operating.commands.restore import INIT_HINT, read_offline_config
 from coord.operating.joining.member_disk import FENCE_FILE, MEMBERS_FILE, drop_records, saved_membership_in
 from coord.server.disk.disk_owner import claim_disk, lock_directories, require_log_volume, write_owner_files
+from coord.server.disk.recovering_voter import recorded_data_loss
 from coord.server.disk.recovery import load_newest_snapshot
 from coord.server.disk.restored_backup import restore_evidence
 from coord.server.disk.saved_membership import SavedMembership
@@ -115,7 +116,7 @@ def _read_metadata(salvaged: SalvagedState, coord_dir: Path, coord_log_dir: Path
         metadata_files.load_takeover(coord_dir)
     if is_unfinished(coord_dir):
         return  # The remaining files do not describe the snapshot of the interrupted run.
-    if why := restore_evidence(coord_dir, coord_log_dir):  # The disk was restored from a copy.
+    if why := restore_evidence(coord_dir, coord_log_dir) or recorded_data_loss(coord_dir):
         salvaged.lost.append(f"any later writes: {why}")
     with _report_damage(salvaged, "the last durable zxid, which would show whether later writes are missing"):
         needed = metadata_files.load_extent(coord_dir, check_epochs=epochs is not None)

@@ -27,7 +27,14 @@ from coord.internal.logs import fields
 from coord.replica.members.membership_changes import membership_in
 from coord.state.machine import Machine
 from coord.storage import damaged_log, snapshots
-from coord.storage.files import StorageDamaged, UnknownFormat, delete_files, fsync_directory, wrap_os_errors
+from coord.storage.files import (
+    StorageDamaged,
+    UnknownFormat,
+    delete_files,
+    fsync_directory,
+    fsync_directory_if_possible,
+    wrap_os_errors,
+)
 from coord.storage.metadata_files import (
     SNAPSHOT_DIR,
     SavedEpochs,
@@ -45,7 +52,10 @@ log = logging.getLogger("coord.storage")
 
 INITIALIZE = "initialize"
 RECOVERING = "recovering"
-_SALVAGE = "stop all members, and run `coord salvage` on each to find the newest data"
+_SALVAGE = (
+    "stop all members. If copies have replaced their directories, put the former directories back. Otherwise "
+    "run `coord salvage` on each member to find the newest data"
+)
 
 
 class VoteLoss(Enum):
@@ -81,6 +91,17 @@ def recorded_vote_loss(coord_dir: Path) -> str:
         names = re.compile("|".join(VoteLoss.__members__))
         if match := load_line(coord_dir / RECOVERING, names, "a reason"):
             return VoteLoss[match[0]].value
+    return ""
+
+
+def recorded_data_loss(coord_dir: Path) -> str:
+    """Return how the member has lost data that it has not recovered since, or "" if its files do not say so.
+    Raises `StorageFailed`."""
+    with suppress(StorageDamaged):
+        saved = load_epochs(coord_dir)
+        reason = recorded_vote_loss(coord_dir) if saved is not None and saved.recovering else ""
+        if reason not in ("", VoteLoss.EMPTY.value):
+            return f"{coord_dir} belongs to a member that has not caught up, and {reason}"
     return ""
 
 
@@ -173,6 +194,7 @@ def apply_initialize_file(config: Config, coord_dir: Path, saved: Epochs, *, wai
                 "a leader. If all voters start with empty disks, they form a new ensemble instead",
                 extra=fields(voters=",".join(map(str, sorted(config.membership.voters))), **remedies),
             )
-    with wrap_os_errors(marker):
-        marker.unlink(missing_ok=True)
+    with wrap_os_errors(marker), suppress(FileNotFoundError):
+        marker.unlink()
+        fsync_directory_if_possible(marker.parent)  # The file counts for one start only.
     return saved

@@ -24,7 +24,7 @@ from coord.limits import EPOCHS_SKIPPED
 from coord.operating.backups.rollback_epoch import RollbackEpoch, choose_epoch
 from coord.replica.clients.session_tracker import SESSION_ID_EPOCHS, epoch_in_session_id
 from coord.server.disk.code_version import installed_version
-from coord.server.disk.disk_owner import claim_disk, write_owner_files
+from coord.server.disk.disk_owner import claim_disk, require_no_staged_takeover, write_owner_files
 from coord.server.disk.former_addresses import FORMER
 from coord.server.disk.recovering_voter import RECOVERING
 from coord.state.machine import SECRET_BYTES, Machine
@@ -74,13 +74,19 @@ def require_sources_outside(config: Config, files: Iterable[Path]) -> None:
 
 
 def clear_directories(config: Config) -> None:
-    """Delete everything in both directories except the lock files. Raises `StorageFailed`."""
-    for directory in dict.fromkeys(coord_directories_of(config)):
+    """Mark the disk as unfinished, so that no server starts from it. Then delete everything in both
+    directories except that mark and the lock files. Raises `WrongDisk` and `StorageFailed`."""
+    coord_dir, coord_log_dir = coord_directories_of(config)
+    require_no_staged_takeover(coord_dir)  # The mark would keep that takeover from resuming.
+    unfinished.begin(coord_dir)
+    for directory in (coord_dir, coord_log_dir, coord_dir / UNFINISHED_DIR):
         with wrap_os_errors(directory):
-            for path in sorted(directory.glob("*")):
+            for path in sorted(directory.iterdir()):
+                if path.name in ("lock", UNFINISHED_DIR):
+                    continue
                 if path.is_dir():
                     shutil.rmtree(path)
-                elif path.name != "lock":
+                else:
                     path.unlink(missing_ok=True)
 
 

@@ -145,11 +145,8 @@ def claim_disk(coord_dir: Path, coord_log_dir: Path, member: int | None) -> Owne
             raise WrongDisk(
                 f"{coord_dir} and {coord_log_dir} belong to different servers; mount the matching disks"
             )
-    staging = coord_dir.parent / STAGING_DIRECTORY
-    if not known and staging.exists():
-        raise WrongDisk(
-            f"the takeover from ZooKeeper is incomplete; start with --take-over again, or delete {staging}"
-        )
+    if not known:
+        require_no_staged_takeover(coord_dir)
     data = coord_dir.parent.resolve()
     owner = known[0][1] if known else Owner(secrets.token_hex(8), member, data)
     if owners[coord_dir] is None and owner.data != data:
@@ -163,6 +160,15 @@ def claim_disk(coord_dir: Path, coord_log_dir: Path, member: int | None) -> Owne
         if saved != owner:
             save_owner(directory, owner)
     return owner
+
+
+def require_no_staged_takeover(coord_dir: Path) -> None:
+    """Raise `WrongDisk` if a takeover has staged the directories that are to replace `coord_dir`."""
+    staging = coord_dir.parent / STAGING_DIRECTORY
+    if staging.exists():
+        raise WrongDisk(
+            f"the takeover from ZooKeeper is incomplete; start with --take-over again, or delete {staging}"
+        )
 
 
 def _load_owner_if_valid(directory: Path) -> Owner | None:

@@ -24,9 +24,9 @@ Apache ZooKeeper that uses the same directories. The code calls these two paths 
         lock, owner, starts as above
 
 Each metadata file is one line with a checksum, such as ``coord=0.3.0 crc=1f2e3d4c``, and is replaced
-atomically and durably. Only `update_epochs` and `save_watermark` overwrite a file in place. All functions
-raise `StorageFailed` on an I/O error, and `StorageDamaged` if a file that they read is corrupt, unless their
-docstring says otherwise.
+atomically and durably. Only `update_epochs`, `overwrite_extent` and `save_watermark` overwrite a file in
+place. All functions raise `StorageFailed` on an I/O error, and `StorageDamaged` if a file that they read is
+corrupt, unless their docstring says otherwise.
 """
 
 from __future__ import annotations
@@ -185,7 +185,16 @@ def save_extent(directory: Path, upto: int, epoch: int | None = None) -> None:
     """Record that the snapshot and the log are durable up to the zxid `upto`. The file may lag behind the
     data, but must never be ahead of it. `epoch` is the current epoch, if the file `epochs` lacks it yet."""
     epoch = _current_epoch(directory) if epoch is None else epoch
-    save_line(directory / "extent", f"upto={upto:016x} epoch={epoch}")
+    save_line(directory / "extent", _extent_line(upto, epoch))
+
+
+def overwrite_extent(directory: Path, upto: int) -> None:
+    """Like `save_extent`, but the next reader finds the new extent even if the sync is slow."""
+    _overwrite_line(directory / "extent", _extent_line(upto, _current_epoch(directory)))
+
+
+def _extent_line(upto: int, epoch: int) -> str:
+    return f"upto={upto:016x} epoch={epoch}"
 
 
 def lower_extent(directory: Path, upto: int) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from math import ceil
@@ -53,9 +53,11 @@ from coord.server.disk.recovering_voter import (
 )
 from coord.server.disk.restored_backup import REPORTED_BY_PEERS, StartTracker, record_start, restore_evidence
 from coord.server.disk.saved_membership import SavedMembership
+from coord.server.disk.stale_copy import mark_if_replaced
 from coord.server.disk.writer import Disk, MemoryDisk, ThreadedDisk
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
+from coord.storage.damaged_log import FilesMissing, require_extent
 from coord.storage.files import FileGone, StorageDamaged, UnknownFormat, fsync_directory, wrap_os_errors
 from coord.storage.log import Log, MemoryLog
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR, add_version_hint
@@ -78,6 +80,11 @@ PEER_WAIT_MS: Final = 1500
 """How long a member with an empty disk waits for an existing ensemble to contact it before it bootstraps."""
 SOLE_VOTER_PEER_WAIT_MS: Final = 3500
 """The wait of a sole voter, which can bootstrap alone. It covers other members' longest retry interval."""
+
+_IF_FILES_ARE_MISSING: Final = (
+    "If a copy has replaced the server's directory, put the former directory back. To continue without the "
+    "missing writes, run `coord salvage`"
+)
 
 
 @dataclass(slots=True)
@@ -149,7 +156,7 @@ def recover(
     coord_dir = config.data_dir / COORD_DIR
     coord_log_dir = config.log_dir / COORD_DIR
     require_log_volume(config)
-    with _lock_and_pin(coord_dir, coord_log_dir) as directories:
+    with _lock_and_pin(coord_dir, coord_log_dir) as directories, ExitStack() as at_stop:
         require_finished(coord_dir)
         require_migrated_data(config, coord_dir, coord_log_dir)
         owner = claim_disk(coord_dir, coord_log_dir, config.my_id if config.members else None)
@@ -157,22 +164,14 @@ def recover(
         with _closing_log(stored.journal, stored.machine), directories.pin(coord_log_dir / LOG_DIR):
             directories.check()  # The loading may have taken long.
             metadata = _reconcile_metadata(stored, coord_dir, coord_log_dir)
-            config = stored.members.config
-            peer = _create_peer(
-                config,
-                machine=stored.machine,
-                history=stored.history,
-                saved=metadata.epochs,
-                members=stored.members,
-                lineage=metadata.lineage,
-                forget_commits=metadata.had_initialize_file,
-            )
+            at_stop.callback(mark_if_replaced, directories, metadata.starts, coord_dir, stored.journal)
+            peer = _peer_from_disk(stored, metadata)
             _log_recovery(stored.machine.zxid, stored.journal.last_zxid, peer.epochs.accepted)
             disk = ThreadedDisk(
                 stored.journal,
                 coord_dir,
                 clock,
-                alone=not config.is_ensemble,
+                alone=not stored.members.config.is_ensemble,
                 stats=stored.stats,
                 save_members=stored.members.save,
                 directories=directories,
@@ -259,6 +258,18 @@ def _reconcile_metadata(stored: _StoredState, coord_dir: Path, coord_log_dir: Pa
     )
 
 
+def _peer_from_disk(stored: _StoredState, metadata: _Metadata) -> Peer:
+    return _create_peer(
+        stored.members.config,
+        machine=stored.machine,
+        history=stored.history,
+        saved=metadata.epochs,
+        members=stored.members,
+        lineage=metadata.lineage,
+        forget_commits=metadata.had_initialize_file,
+    )
+
+
 def _record_ensemble_id(
     stored: _StoredState, owner: metadata_files.Owner, coord_dir: Path, coord_log_dir: Path
 ) -> str:
@@ -327,6 +338,8 @@ def _open_log(
         raise
     except StorageDamaged as damage:
         if not others_vote():
+            if isinstance(damage, FilesMissing):
+                raise FilesMissing(damage.file, 0, f"{damage.reason}. {_IF_FILES_ARE_MISSING}") from None
             raise
         repair_disk(coord_dir, coord_log_dir / LOG_DIR, machine, damage)
         contents = _read_log(coord_dir, coord_log_dir / LOG_DIR, machine)
@@ -367,13 +380,7 @@ def _read_log(coord_dir: Path, directory: Path, machine: Machine) -> tuple[Log, 
         needed = metadata_files.load_extent(coord_dir)
         if needed is None:  # an older version wrote the disk; after epoch 1, some entry must exist
             needed = 1 if current > 1 else 0
-        reached = max(machine.zxid, journal.last_zxid)
-        if reached < needed:
-            lost = (
-                f"the snapshots and the log end at zxid {reached:#x}, but were durable up to at least "
-                f"{needed:#x}"
-            )
-            raise StorageDamaged(directory, 0, f"files are missing: {lost}")
+        require_extent(directory, max(machine.zxid, journal.last_zxid), needed)
     except BaseException:
         journal.close()
         raise

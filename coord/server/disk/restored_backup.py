@@ -115,6 +115,7 @@ class StartTracker:
         self._coord_log_dir = coord_log_dir
         self._my_id = my_id
         self._starts = starts
+        self._first_of_this_run = starts.numbers[-1]
         self._peer_starts = self._saved = dict(peer_starts)
         self._saving = trio.Lock()
         self._is_restarting = False
@@ -131,6 +132,11 @@ class StartTracker:
     @property
     def recent(self) -> str:  # for `PeerInfo.starts`
         return " ".join(f"{number:x}" for number in self._starts.numbers[-STARTS_SENT:])
+
+    def is_from_this_run(self, starts: Starts) -> bool:
+        """Whether this run of the server has written that version of the file `starts`."""
+        last = starts.numbers[-1]
+        return last >= self._first_of_this_run and last in self._starts.numbers
 
     def has_lost_starts(self, member: int, recent: str) -> bool:
         """Whether another member's `recent` lacks a start that this member has recorded for it. That member

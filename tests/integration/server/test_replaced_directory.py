@@ -12,9 +12,12 @@ import trio
 import coord
 from coord import blocking
 from coord.__main__ import main
+from coord.config import Config
 from coord.server.disk.background_process import ProcessFailed, run_module
+from coord.server.disk.recovery import recover
 from coord.state.machine import Machine
 from coord.storage import snapshots
+from coord.storage.damaged_log import FilesMissing
 from coord.testing import embedded_server
 from tests.support.servers import ServerProcess
 from tests.support.waiting import WAIT_SECONDS, until, wait_until
@@ -38,7 +41,7 @@ def contents(directory):
 
 @pytest.mark.parametrize("name", ["data", "log"])
 @pytest.mark.parametrize("writes", [0, 100])
-def test_a_server_stops_without_writing_into_another_directory(server, tmp_path, name, writes):
+def test_a_server_stops_and_changes_only_the_extent_of_a_copy(server, tmp_path, name, writes):
     directory = tmp_path / name
     acknowledged = set()
     with blocking.connect(server.hosts) as zk:
@@ -59,12 +62,37 @@ def test_a_server_stops_without_writing_into_another_directory(server, tmp_path,
     writer.join()
     assert server.stop() == 1
     assert "the recent writes went to the former directory" in server.tail()
-    assert contents(directory) == before
+    changed = {path for path, _ in contents(directory).items() ^ before.items()}
+    assert changed <= {directory / "coord" / "extent"}
 
     shutil.rmtree(directory)
     former.rename(directory)
     with blocking.connect(server.start().hosts) as zk:
         assert acknowledged <= set(zk.children("/"))
+
+
+@pytest.mark.parametrize("is_terminated", [False, True])
+def test_a_restarted_server_refuses_a_stale_copy(server, tmp_path, is_terminated):
+    """SIGTERM arrives before the server has noticed the replacement."""
+    with blocking.connect(server.hosts) as zk:
+        for name in ("data", "log"):
+            shutil.copytree(
+                tmp_path / name, tmp_path / f"{name}.copy", ignore=shutil.ignore_patterns("clients")
+            )
+        zk.create("/later")
+    server.pause()
+    for name in ("data", "log"):
+        (tmp_path / name).rename(tmp_path / f"{name}.former")
+        (tmp_path / f"{name}.copy").rename(tmp_path / name)
+    server.resume()
+    if not is_terminated:
+        wait_until(lambda: server.has_ended, "the server stops")
+    server.stop()
+    with (
+        pytest.raises(FilesMissing),
+        recover(Config(data_dir=tmp_path / "data", data_log_dir=tmp_path / "log")),
+    ):
+        pass
 
 
 def test_a_missing_directory_is_reported_and_may_return_as_a_link(server, tmp_path):

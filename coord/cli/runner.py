@@ -294,6 +294,8 @@ def failure_from(error: Exception) -> Failure | None:
         return Failure(error.code, error_line(error) if str(error) else "")
     if isinstance(error, click.ClickException):
         return Failure(USAGE, error_line(error))
+    if isinstance(error, OSError) and error.filename is not None:  # a local file, and not the network
+        return Failure(FAILED, error_line(error))
     code = next((code for cls, code in EXIT_CODES if isinstance(error, cls)), None)
     return None if code is None else Failure(code, error_line(error))
 
@@ -301,6 +303,8 @@ def failure_from(error: Exception) -> Failure | None:
 def error_line(error: Exception) -> str:
     """Return the error's message and its notes, which say how far the command got, as one line."""
     message = str(error) or type(error).__name__
+    if isinstance(error, OSError) and error.filename is not None:
+        message = f"{error.filename}: {error.strerror}"
     if isinstance(error, click.ClickException):
         context = error.ctx if isinstance(error, click.UsageError) else None
         message = error.format_message()

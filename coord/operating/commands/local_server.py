@@ -40,7 +40,7 @@ from coord.server.disk.code_version import installed_version
 from coord.server.disk.free_space import free_bytes
 from coord.server.supervisor import Supervisor
 from coord.server.threads import start_in_thread
-from coord.storage.files import DirectoryInUse
+from coord.storage.files import DirectoryInUse, fsync_directory_if_possible, wrap_os_errors
 from coord.storage.metadata_files import find_newer_version
 
 log = logging.getLogger("coord.server")
@@ -167,6 +167,7 @@ def _run(directory: Path, idle_seconds: float) -> int:
     supervisor = Supervisor(config, hooks=OperatorHooks)
     reason = ""
     try:
+        _sync_new_directory(directory)
         wait_until_free(directory)
         trio.run(serve, supervisor, partial(_until_idle_or_replaced, supervisor, directory, idle_seconds))
     except* DirectoryInUse as group:
@@ -180,6 +181,18 @@ def _run(directory: Path, idle_seconds: float) -> int:
         return 0
     log.error("server failed: %s", reason)
     return _fail(reason)
+
+
+def _sync_new_directory(directory: Path) -> None:
+    """Before the first start, make the directory's name durable, and those of its parents on the same file
+    system. Any program may have just created them. Raises `StorageFailed`."""
+    with wrap_os_errors(directory):
+        if (directory / "epochs").exists():
+            return
+        device = directory.stat().st_dev
+        for parent in directory.resolve().parents:
+            if parent.stat().st_dev == device:
+                fsync_directory_if_possible(parent)
 
 
 async def _until_idle_or_replaced(supervisor: Supervisor, directory: Path, idle_seconds: float) -> None:

@@ -325,7 +325,11 @@ class ImportFile:
         self.restricted_parents |= without_delete & self.counters.keys()
 
     def read(self) -> Iterator[Znode]:
-        return self._reader().znodes()
+        """Yield the znodes of the checked file. Raises `InputUnreadable`."""
+        try:
+            yield from self._reader().znodes()
+        except OSError as error:
+            raise InputUnreadable(f"{self._name}: {error.strerror}") from None
 
     def close(self) -> None:
         if self._file is not None:

@@ -17,6 +17,7 @@ import coord
 from coord.client.local.local_server import open_stream
 from coord.config import Member
 from coord.errors import ConfigError
+from coord.operating.commands.local_server import _sync_new_directory
 from coord.operating.commands.serve import read_config
 from coord.server.disk import recovery, writer
 from coord.server.disk.writer import ThreadedDisk, WriteTask, coalesce, write_task
@@ -30,6 +31,7 @@ from coord.wire.records import ConnectRequest, decode_connect_reply
 from coord.zab.interfaces import Epochs, WriteBatch
 from recipes import Lock
 from tests.support.local_in_process import local_config, running
+from tests.support.syncs import replace_syncs
 from tests.support.waiting import time_limit, until
 from tests.unit.storage.crashes import Crashes
 
@@ -307,3 +309,16 @@ def test_recovery_does_not_call_a_torn_tail_unacknowledged(tmp_path, caplog):
     (tmp_path / "coord/log" / f"log.{1 << 32 | 1:016x}").write_bytes(b"torn")
     with recovery.recover(local_config(tmp_path)):
         assert "discarding an unsynced write" in caplog.text
+
+
+def test_the_name_of_a_new_local_directory_is_made_durable_once(tmp_path, monkeypatch):
+    directory = tmp_path / "state" / "app" / "coord"
+    directory.mkdir(parents=True)
+    synced = set()
+    replace_syncs(monkeypatch, lambda fd: synced.add(os.fstat(fd).st_ino))
+    _sync_new_directory(directory)
+    assert synced >= {parent.stat().st_ino for parent in directory.parents[:3]}
+    synced.clear()
+    (directory / "epochs").touch()
+    _sync_new_directory(directory)
+    assert not synced

@@ -96,8 +96,9 @@ class RestoreFromArchive(DiskScenario):
     def __init__(self, host: Host) -> None:
         source = Host(host.root / "source")
         configure_server(source)
-        server = write_history(source)
         archive = source.root / "archive"
+        source.configure(f"archiveDir={archive}")
+        server = write_history(source)
         last_archived = replay(find_files(archive))[0].zxid
         kept = [zxid for zxid in server.zxids if zxid < last_archived]
         expected = dict(islice(server.acknowledged.items(), len(kept)))

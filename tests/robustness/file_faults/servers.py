@@ -37,9 +37,9 @@ SNAP_COUNT = 8
 
 
 def configure_server(host: Host) -> None:
-    """Give the host a port and an archive, and make it write a snapshot after every few writes."""
+    """Give the host a port, and make it write a snapshot after every few writes."""
     host.configure(f"clientPort={free_port()}", "clientPortAddress=127.0.0.1", "admin.enableServer=false")
-    host.configure(f"snapCount={SNAP_COUNT}", f"archiveDir={host.root}/archive")
+    host.configure(f"snapCount={SNAP_COUNT}")
 
 
 class Server(Child):
@@ -103,7 +103,7 @@ class Server(Child):
 
 
 def write_history(host: Host) -> Server:
-    """Write to a new server until it has archived and purged a log segment. Return it after killing it."""
+    """Write to a new server until it has purged a log segment. Return it after killing it."""
     with Server(host) as server:
         server.write_until(server.has_purged)
         assert server.status is None, server.stderr

@@ -85,11 +85,12 @@ def test_restart(host: Host, earlier: Znodes, sample_size: int | None, tmp_path:
 
 
 def test_snapshot_and_purge(host: Host, earlier: Znodes, sample_size: int | None, tmp_path: Path) -> None:
+    """The archive is new, so the server must fill it before it can purge anything."""
+    host.configure("snapCount=100000")
+    restart = partial(run_trial, host, host.save_image("restart"), earlier, write_a_little)
+    host.configure(f"snapCount={SNAP_COUNT}", f"archiveDir={host.root}/archive")
     trial = partial(run_trial, host, host.save_image("initial"), earlier, write_until_purge)
     sites = find_sites(trial, tmp_path / "trace")
-    host.load_image(tmp_path / "initial")
-    host.configure("snapCount=100000")
-    restart = partial(run_trial, host, host.save_image("without-snapshots"), earlier, write_a_little)
     for site in find_sites(restart, tmp_path / "trace"):  # `test_restart` strikes these.
         del sites[site]
     assert {"link", "unlink"} <= {site.operation for site in sites}

@@ -152,6 +152,12 @@ def read_header(path: Path) -> int:
     return after_zxid
 
 
+def lacks_header(path: Path) -> bool:
+    """Whether the header fails its checksum, as after a torn write. An unreadable sector is an error."""
+    with wrap_read_errors(path), path.open("rb") as file:
+        return _parse_header(file, path) is None
+
+
 def read_records(
     segments: Sequence[Segment], after_zxid: int, end: int | None = None
 ) -> Iterator[tuple[int, int, bytes]]:

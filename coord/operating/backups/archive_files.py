@@ -156,7 +156,7 @@ def _last_snapshot_zxid(directory: Path) -> int:
 def _is_contiguous(first: Path, directory: Path, reached: int) -> bool:
     """Return whether the segment `first` continues the archived log without a gap."""
     try:
-        return (directory / first.name).exists() or read_header(first) <= reached
+        return _is_archived(first, directory) or read_header(first) <= reached
     except FileGone:
         return False
 
@@ -166,8 +166,13 @@ def _archive_segment(path: Path, directory: Path) -> bool:
     try:
         _link_or_copy(path, directory)
     except FileGone:
-        return (directory / path.name).exists()
+        return _is_archived(path, directory)
     return True
+
+
+def _is_archived(path: Path, directory: Path) -> bool:
+    with wrap_os_errors(directory / path.name):
+        return (directory / path.name).exists()
 
 
 def _archive_base_snapshot(segment: Path, snapshot_dir: Path, directory: Path, upto: int) -> None:

@@ -19,7 +19,7 @@ from coord.internal.formatting import local_time
 from coord.operating.backups.archive_history import MEMBER_DIRECTORY, History, load_history
 from coord.state.machine import Machine
 from coord.storage import snapshots
-from coord.storage.damaged_log import has_header, require_intact_end, require_no_gap
+from coord.storage.damaged_log import require_intact_end, require_no_gap, without_torn_segment
 from coord.storage.files import FileGone, StorageDamaged, UnknownFormat, wrap_os_errors
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR
 from coord.storage.segments import first_zxid_of, read_header, read_valid_prefix, segment_paths
@@ -218,11 +218,11 @@ def read_log(segments: list[Path], after_zxid: int) -> Iterator[tuple[int, bytes
         if following.get(path.parent, after_zxid + 2) > after_zxid + 1:
             needed.append(path)
         following[path.parent] = first_zxid_of(path)
+    needed.reverse()
     if len(following) > 1:  # Another member may have the entries of a damaged file.
         needed = [path for path in needed if has_header(path)]
-    elif needed and needed[0].parent.name == LOG_DIR and not has_header(needed[0]):
-        del needed[0]  # The first write of a server's newest segment may be torn.
-    yield from _read_one_history(reversed(needed), after_zxid)
+    is_archived = any(directory.name != LOG_DIR for directory in following)  # Such a file is never torn.
+    yield from _read_one_history(needed if is_archived else without_torn_segment(needed), after_zxid)
     _require_one_intact([path for path in segments if path.parent == parent] for parent in following)
 
 
@@ -249,6 +249,16 @@ def _other_history(path: Path, zxid: int) -> StorageDamaged:
         f"it contradicts the other files at zxid 0x{zxid:x}, so two ensembles have written to this archive; "
         "move the files of one of them away",
     )
+
+
+def has_header(path: Path) -> bool:
+    try:
+        read_header(path)
+    except UnknownFormat:
+        raise
+    except StorageDamaged:
+        return False
+    return True
 
 
 def _require_one_intact(logs: Iterable[list[Path]]) -> None:

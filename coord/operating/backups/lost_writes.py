@@ -18,6 +18,7 @@ from coord.operating.backups.archive_reader import (
     DataFiles,
     coord_directory_in,
     find_files,
+    has_header,
     lacks_log,
     read_log,
     retry_after_purge,
@@ -25,7 +26,7 @@ from coord.operating.backups.archive_reader import (
 )
 from coord.server.disk.recovering_voter import recorded_data_loss
 from coord.storage import snapshots
-from coord.storage.damaged_log import has_header, require_extent
+from coord.storage.damaged_log import require_extent
 from coord.storage.files import StorageDamaged, UnknownFormat
 from coord.storage.metadata_files import load_extent
 from coord.storage.segments import read_header

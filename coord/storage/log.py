@@ -100,9 +100,11 @@ class Log:
         return read_header(self._closed[0].path) if self._closed else self.last_zxid
 
     @property
-    def durable_zxid(self) -> int:
-        """The last zxid that is known to be durable. After a failed write, it is below `last_zxid`."""
-        return self.last_zxid if self._appender is None else self._appender.segment.last_zxid
+    def written_zxid(self) -> int:
+        """The last zxid that `close` leaves on the disk. After a failure, that is the last durable one."""
+        if self._failure is not None and self._appender is not None:
+            return self._appender.segment.last_zxid
+        return self.last_zxid
 
     # -- writing ----------------------------------------------------------------------------------------
 

@@ -156,12 +156,13 @@ def recover(
     coord_dir = config.data_dir / COORD_DIR
     coord_log_dir = config.log_dir / COORD_DIR
     require_log_volume(config)
-    with _lock_and_pin(coord_dir, coord_log_dir) as directories, ExitStack() as at_stop:
+    with _lock_and_pin(coord_dir, coord_log_dir) as directories:
         require_finished(coord_dir)
         require_migrated_data(config, coord_dir, coord_log_dir)
         owner = claim_disk(coord_dir, coord_log_dir, config.my_id if config.members else None)
         stored = _load_disk(config, coord_dir, coord_log_dir, clock=clock, loaded=loaded)
-        with _closing_log(stored.journal, stored.machine), directories.pin(coord_log_dir / LOG_DIR):
+        with _closing_log(stored.journal, stored.machine), ExitStack() as at_stop:
+            at_stop.enter_context(directories.pin(coord_log_dir / LOG_DIR))
             directories.check()  # The loading may have taken long.
             metadata = _reconcile_metadata(stored, coord_dir, coord_log_dir)
             at_stop.callback(mark_if_replaced, directories, metadata.starts, coord_dir, stored.journal)

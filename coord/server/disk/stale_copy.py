@@ -27,14 +27,15 @@ MARK_SECONDS: Final = 1.0
 
 
 def mark_if_replaced(pinned: PinnedDirectories, starts: StartTracker, coord_dir: Path, journal: Log) -> None:
-    """If a directory was replaced, record the end of the closed `journal` in `coord_dir`. A failure is only
-    logged, so that it does not hide the reason for the stop."""
+    """If a directory was replaced, record the end of `journal` in `coord_dir`. Call this after the last
+    write, but before closing the log, which blocks if the former disk hangs. A failure is only logged, so
+    that it does not hide the reason for the stop."""
     done = Event()
 
     def mark() -> None:
         try:
             if _is_replaced(pinned) and _is_from_this_run(coord_dir, starts):
-                metadata_files.overwrite_extent(coord_dir, journal.durable_zxid)
+                metadata_files.overwrite_extent(coord_dir, journal.written_zxid)
         except (StorageDamaged, StorageFailed) as error:
             _warn(str(error))
         finally:

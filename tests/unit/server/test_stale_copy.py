@@ -14,6 +14,7 @@ from coord.server.disk import stale_copy
 from coord.server.disk.recovery import recover
 from coord.storage.damaged_log import FilesMissing
 from coord.storage.files import StorageFailed
+from coord.storage.metadata_files import load_extent
 from coord.zab.interfaces import WriteBatch
 from tests.support.syncs import replace_syncs
 from tests.support.waiting import WAIT_SECONDS
@@ -163,6 +164,17 @@ def test_a_read_only_copy_does_not_hide_the_reason_for_the_stop(data, monkeypatc
     with pytest.raises(StorageFailed, match="the original reason"):
         fail_on_a_copy()
     assert WARNING in caplog.text
+
+
+def test_a_copy_is_marked_before_any_sync_that_could_hang(data, monkeypatch):
+    extents = []
+    with running(data) as (_, write):
+        assert write(1)
+        copy = copy_of(data)
+        assert write(2)
+        swap(data, copy)
+        replace_syncs(monkeypatch, lambda fd: extents.append(load_extent(data / "coord")))
+    assert extents[0] == zxid(1, 2)
 
 
 def test_a_hung_disk_does_not_hold_up_the_stop(data, monkeypatch, caplog):

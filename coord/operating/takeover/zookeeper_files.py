@@ -60,7 +60,27 @@ def read_state(source: Path, log_dir: Path | None = None, until: int = 0) -> Zoo
 def open_history(source: Path, log_dir: Path | None = None, until: int = 0) -> FileHistory:
     """Read a dataDir like `read_state`, but return a history that can catch up with the log later."""
     files = find_files(source, log_dir)
-    warnings: list[str] = []
+    damaged: list[StorageDamaged] = []
+    history = _open_newest_snapshot(files, until, damaged)
+    for damage in damaged:
+        _require_log_up_to(damage, history)
+        history.warnings.append(f"{damage}; using an older snapshot and the log instead")
+    return history
+
+
+def _require_log_up_to(damage: StorageDamaged, history: FileHistory) -> None:
+    """Raise `IncompleteFiles` if the log does not replace a damaged snapshot."""
+    zxid = zxid_of(damage.file)
+    is_epoch_start = zxid == epoch_of(zxid) << 32  # No transaction has such a zxid.
+    if history.zxid < zxid and not (is_epoch_start and history.zxid):
+        raise IncompleteFiles(
+            f"{damage}, and the other files end earlier, at zxid 0x{history.zxid:x}; use another member's "
+            "files, or move that snapshot away and repeat the command to continue without its writes"
+        )
+
+
+def _open_newest_snapshot(files: ZooKeeperFiles, until: int, damaged: list[StorageDamaged]) -> FileHistory:
+    """Read the newest usable snapshot and the log after it. Add the errors of newer ones to `damaged`."""
     for path in files.snapshots:
         if until and zxid_of(path) > until:
             continue
@@ -68,12 +88,12 @@ def open_history(source: Path, log_dir: Path | None = None, until: int = 0) -> F
             with open_snapshot(path) as snapshot:
                 replay = Replay(snapshot)
         except StorageDamaged as damage:
-            warnings.append(f"{damage}; using an older snapshot and the log instead")
+            damaged.append(damage)
             continue
         reached = max(snapshot.last_zxid, snapshot.digest.zxid if snapshot.digest else 0)
         if until and reached > until:
             continue  # The snapshot contains parts of transactions after `until`.
-        history = FileHistory(replay, zxid_of(path), path, files.logs[0].parent, warnings)
+        history = FileHistory(replay, zxid_of(path), path, files.logs[0].parent)
         history.catch_up(until)
         _require_zxid(history, until)
         if history.zxid < reached:
@@ -82,7 +102,7 @@ def open_history(source: Path, log_dir: Path | None = None, until: int = 0) -> F
                 f"0x{history.zxid:x}: files are missing in {files.logs[0].parent}"
             )
         return history
-    return _open_without_snapshot(files, warnings, until)
+    return _open_without_snapshot(files, until)
 
 
 def find_files(source: Path, log_dir: Path | None = None) -> ZooKeeperFiles:
@@ -100,9 +120,9 @@ def _directory(path: Path) -> Path:
     return path / DIRECTORY if (path / DIRECTORY).is_dir() else path
 
 
-def _open_without_snapshot(files: ZooKeeperFiles, warnings: list[str], until: int) -> FileHistory:
+def _open_without_snapshot(files: ZooKeeperFiles, until: int) -> FileHistory:
     """Replay the log from its start. ZooKeeper 3.4 writes its first snapshot only after many transactions."""
-    history = FileHistory(Replay(None), 0, files.directory, files.logs[0].parent, warnings)
+    history = FileHistory(Replay(None), 0, files.directory, files.logs[0].parent)
     history.catch_up(until)
     if epoch_of(history.first_zxid) > 1:
         which = f"from before zxid 0x{until:x}" if until else "that can be read"
@@ -123,7 +143,7 @@ def _read_single_snapshot(path: Path) -> ZooKeeperState:
     with open_snapshot(path) as snapshot:
         replay = Replay(snapshot)
     named = snapshot_file.NAME.fullmatch(path.name)
-    history = FileHistory(replay, zxid_of(path) if named else 0, path, path.parent, [])
+    history = FileHistory(replay, zxid_of(path) if named else 0, path, path.parent)
     if snapshot.digest is None:
         history.warnings.append(f"{path} has no digest, so its consistency cannot be verified")
     else:
@@ -139,14 +159,12 @@ def _read_single_snapshot(path: Path) -> ZooKeeperState:
 class FileHistory(ZooKeeperHistory):
     """The state of ZooKeeper up to the point to which its log files have been read."""
 
-    def __init__(
-        self, replay: Replay, zxid: int, source: Path, log_directory: Path, warnings: list[str]
-    ) -> None:
+    def __init__(self, replay: Replay, zxid: int, source: Path, log_directory: Path) -> None:
         """`source` is the snapshot that `replay` has loaded, or the data directory if there is none."""
         super().__init__(replay, zxid)
         self.first_zxid = 0
         """The zxid of the first transaction that was read from the log."""
-        self.warnings = warnings
+        self.warnings: list[str] = []
         self._source = source
         self._log_directory = log_directory
         self._offsets: dict[Path, int] = {}  # The offset of the last transaction that was read, by log file.

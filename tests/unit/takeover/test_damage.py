@@ -132,3 +132,17 @@ def test_a_log_without_a_snapshot_is_read_as_far_as_was_asked(sample: str, tmp_p
     assert read_state(tmp_path, until=last - 20).machine.zxid == last - 20
     with pytest.raises(IncompleteFiles, match="ends at zxid"):
         read_state(tmp_path, until=last + 1)
+
+
+def test_a_damaged_snapshot_is_refused_only_if_the_log_lacks_its_writes(tmp_path: Path) -> None:
+    unpacked(SAMPLE, tmp_path)
+    last = read_state(tmp_path).machine.zxid
+    next_epoch = (last >> 32) + 1 << 32
+    for zxid in (last, next_epoch):
+        (tmp_path / f"version-2/snapshot.{zxid:x}").write_bytes(b"")
+    state = read_state(tmp_path)
+    assert state.machine.zxid == last
+    assert sum("using an older snapshot" in warning for warning in state.warnings) == 2
+    (tmp_path / f"version-2/snapshot.{last + 1:x}").touch()
+    with pytest.raises(IncompleteFiles, match="move that snapshot away"):
+        read_state(tmp_path)

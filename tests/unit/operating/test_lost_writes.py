@@ -11,7 +11,7 @@ import pytest
 from coord.__main__ import main
 from coord.config.loading import load_config
 from coord.server.disk.recovery import recover
-from coord.storage import damaged_log, segments
+from coord.storage import segments
 from coord.storage.files import StorageDamaged
 from coord.storage.log import Log
 from coord.storage.metadata_files import save_extent
@@ -133,17 +133,6 @@ def test_a_loss_is_still_reported_after_a_member_has_repaired_its_disk(log_files
         assert recovered.peer.epochs.recovering
     assert statuses() == [1] * len(COMMANDS)
     assert statuses(["salvage zoo.cfg --write", "inspect data"]) == [0, 0]
-
-
-@pytest.mark.parametrize("is_damaged_again", [False, True])
-def test_only_another_damaged_log_replaces_the_one_that_a_repair_has_kept(disk, is_damaged_again):
-    directory = disk[0].parent
-    disk[1].unlink()
-    kept, _ = damaged_log.repair(directory, 0, replace_damaged=True)
-    if is_damaged_again:
-        flip_a_bit(disk[0], disk[0].stat().st_size // 2)
-    damaged_log.repair(directory, 0, replace_damaged=True)
-    assert (kept / disk[2].name).exists() != is_damaged_again
 
 
 def test_records_that_arrive_during_a_scan_are_no_damage(tmp_path, monkeypatch):

@@ -29,6 +29,7 @@ from coord.tools.scheduled_jobs import (
     control_job,
     jobs_below,
     parents_of_jobs,
+    paths_of_coord_once,
 )
 from coord.tools.subtrees.search_walk import SearchWalk
 from coord.tools.subtrees.walk import for_each
@@ -98,7 +99,10 @@ async def find_timetables(zk: Client, query: Mapping[str, Any], emit: Emit) -> N
 async def read_timetable(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
     """Return the jobs below one znode."""
     path, now_ms = get_str(query, "path"), round(time.time() * 1000)
-    return {"jobs": [JobLine(job, now_ms).json() for job in await jobs_below(zk, path)]}
+    jobs = await jobs_below(zk, path)
+    once_paths = await paths_of_coord_once(zk, jobs)
+    rows = [{**JobLine(job, now_ms).json(), "is_coord_once": job.path in once_paths} for job in jobs]
+    return {"jobs": rows}
 
 
 async def send_job_command(zk: Client, fields: dict[str, Any]) -> dict[str, Any]:

@@ -29,7 +29,8 @@ from coord.recipes import JobStatus, RunRecord, Timetable
 from coord.recipes.base.contender_names import at_front, parse_contenders
 from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.once.layout import TURNS, JobSummary, record_path
-from coord.recipes.timetables.layout import STATE
+from coord.recipes.timetables.layout import STATE, JobState
+from coord.recipes.timetables.planning import is_run_by_coord_once
 from coord.tools.command_io import Output
 
 TIMETABLE: Final = "Timetable"
@@ -73,6 +74,18 @@ async def jobs_below(zk: Client, path: str) -> list[StoredJob]:
         entries = []  # not a Celery app: a queue also has a child with this name
     others = await read_jobs(zk, [*(f"{prefix}/{name}" for name in names), *entries])
     return [*(StoredJob(TIMETABLE, f"{prefix}/{job.name}", job) for job in timetable), *others]
+
+
+async def paths_of_coord_once(zk: Client, stored: Sequence[StoredJob]) -> set[str]:
+    """Return the paths of the jobs that `coord once` runs, and that therefore cannot be started by hand."""
+    paths = [job.path for job in stored if job.kind == TIMETABLE]
+    nodes = await _data(zk, [f"{path}/{STATE}" for path in paths])
+    found = set()
+    for path, node in zip(paths, nodes, strict=True):
+        with suppress(ValueError):  # The record has been replaced since it was listed.
+            if node is not None and is_run_by_coord_once(JobState.decode(node[0], path)):
+                found.add(path)
+    return found
 
 
 async def job_at(zk: Client, path: str) -> StoredJob | None:

@@ -224,7 +224,12 @@ class Phase:
 
 REFRESH_SECONDS: Final = 0.2
 PROGRESS_BAR_COLUMNS: Final = 34
-"""The line must be shorter than 80 columns, so that ^C fits after it without a line break."""
+
+
+def _terminal_columns() -> int:
+    with suppress(OSError):
+        return os.get_terminal_size(sys.stderr.fileno()).columns or 80
+    return 80
 
 
 def is_ascii_only() -> bool:
@@ -261,10 +266,17 @@ class ProgressLine:
             return
         rate = max(0, done - self._done) / (now - self._at)
         self._at, self._done = now, done
-        filled = bar(min(share, 1.0), PROGRESS_BAR_COLUMNS, ascii_only=self._ascii_only)
-        self._write(
-            f"{self._label:18} {filled:{PROGRESS_BAR_COLUMNS}} {min(share, 1.0):4.0%} {rate:>11,.0f} ops/s"
-        )
+        self._write(self.format(min(share, 1.0), rate, _terminal_columns()))
+
+    def format(self, share: float, rate: float, columns: int) -> str:
+        """Return a line after which ^C still fits into `columns`. A narrow terminal gets a shorter bar."""
+        room = columns - len("^C ")
+        label = f"{self._label:18}"
+        figures = f"{share:4.0%} {rate:>11,.0f} ops/s"
+        width = min(PROGRESS_BAR_COLUMNS, room - len(f"{label}  {figures}"))
+        if width <= 0:
+            return f"{self._label} {share:.0%} {rate:,.0f} ops/s"[: max(room, 0)]
+        return f"{label} {bar(share, width, ascii_only=self._ascii_only):{width}} {figures}"
 
     def _write(self, line: str) -> None:
         sys.stderr.write(f"\r{line}\x1b[K")

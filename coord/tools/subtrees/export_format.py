@@ -126,7 +126,7 @@ class Reader:
             raise InvalidExport(_NO_HEADER.format(location))
         if record.get("version") != VERSION:
             raise InvalidExport(
-                f"{location}: unsupported format version {record.get('version')}, expected {VERSION}"
+                f"{location}: unsupported format version {record.get('version')!r}, expected {VERSION}"
             )
         self.root = _field(location, record, "path", str)
 

@@ -7,6 +7,7 @@ import threading
 from typing import Any
 
 from coord import blocking
+from coord.__main__ import main
 from coord.internal.run_history import History, Record
 from coord.internal.znode_names import znode_name
 from tests.integration.browser.console_thread import NARROW, expect
@@ -42,6 +43,16 @@ def test_a_job_is_started_and_paused(page: Any, address: str, hosts: str, zk: An
             expect(button).to_be_in_viewport(ratio=1)
     worker.join(WAIT_SECONDS)
     assert not worker.is_alive()
+
+
+def test_a_job_of_coord_once_cannot_be_started(page: Any, address: str, hosts: str, root: str) -> None:
+    assert (
+        main(["--server", hosts, "once", f"{root}/mail", "--cron", "0 0 1 1 *", "--zone", "UTC", "true"]) == 0
+    )
+    page.goto(f"{address}#/jobs")
+    row = page.locator(".timetable", has_text=root).get_by_role("row", name="mail")
+    expect(row).to_contain_text("coord once")
+    expect(row.get_by_role("button")).to_have_text(["Pause"])
 
 
 def test_other_schedulers_show_their_text_and_have_no_buttons(

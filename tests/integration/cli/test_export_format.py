@@ -130,6 +130,7 @@ HEADER = b'{"export": "coord", "version": 1, "path": "/a"}\n'
         (b"", "line 1: the file is empty"),
         (b"{}\n", "line 1: expected the header of a coord export"),
         (b'{"export": "coord", "version": 2}\n', "line 1: unsupported format version 2, expected 1"),
+        (b'{"export": "coord", "version": "1"}\n', "line 1: unsupported format version '1', expected 1"),
         (HEADER + line(), "after line 2: the file ends in the middle of the export"),
         (HEADER, "after the header: the file ends in the middle of the export"),
         (HEADER + line() + b'{"path": "/a/', "line 3: not JSON (the file ends there): "),

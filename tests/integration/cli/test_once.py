@@ -21,7 +21,7 @@ from coord import BadArguments, Client
 from coord.__main__ import main
 from coord.cli.timetables import options
 from coord.cli.timetables import options as zones
-from coord.console.recipe_views import send_job_command
+from coord.console.recipe_views import read_timetable, send_job_command
 from coord.recipes.timetables.layout import CLAIM, STATE, Command, JobState
 from recipes import Run, RunRecord, Timetable
 from tests.integration.cli.results import Refused
@@ -237,6 +237,12 @@ def test_a_manual_run_is_refused(own: ThreadedServer, capsys: pytest.CaptureFixt
     with pytest.raises(BadArguments, match="no worker waits"):
         own.do(lambda zk: send_job_command(zk, {"path": JOB, "order": "start"}))
     assert own.do(lambda zk: zk.get(f"{JOB}/{STATE}")) == before
+
+
+def test_the_console_can_tell_the_job_from_a_timetable_s(own: ThreadedServer) -> None:
+    ended(begin(own, "--", "true"))
+    (job,) = own.do(lambda zk: read_timetable(zk, {"path": "/jobs"}))["jobs"]
+    assert (job["kind"], job["is_coord_once"]) == ("Timetable", True)
 
 
 def test_a_request_from_an_older_version_causes_no_second_run(own: ThreadedServer) -> None:

@@ -27,7 +27,7 @@ def test_members_do_not_serve_stale_copies(tmp_path: Path, count: int) -> None:
             machine.data_dir.rename(machine.directory / "former")
             (machine.directory / "copy").rename(machine.data_dir)
         await cluster.write_until(
-            lambda: all(any("files are missing" in line for line in one.host.log) for one in swapped),
+            lambda: all("files are missing" in "".join(machine.host.log) for machine in swapped),
             "the members find that their copies are stale",
         )
         if count == len(cluster.machines):

@@ -292,6 +292,7 @@ async def test_jobs_are_found_and_controlled(page: httpx2.AsyncClient, zk: coord
         nursery.cancel_scope.cancel()
     (job,) = (await page.get("api/timetable", params={"path": "/app/jobs"})).json()["jobs"]
     assert (job["name"], job["schedules"]) == ("report", ["every 1000000000"])
+    assert not job["is_coord_once"]
 
 
 async def test_jobs_of_once_and_the_plugins_are_found(page: httpx2.AsyncClient, zk: coord.Client) -> None:

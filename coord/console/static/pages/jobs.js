@@ -91,7 +91,7 @@ export class JobsPage {
                 "tr",
                 { class: job.last && job.last.outcome !== "done" ? "row-warn" : null },
                 element("td", {}, element("a", { href: linkTo("tree", job.path) }, job.name)),
-                element("td", { "data-label": "Scheduler" }, job.kind),
+                element("td", { "data-label": "Scheduler" }, job.is_coord_once ? "coord once" : job.kind),
                 element("td", { class: "mono", "data-label": "Schedule" }, schedules(job) || NONE),
                 element("td", { "data-label": "Next run" }, nextRun(job)),
                 element("td", { "data-label": "Last run" }, element("span", {}, lastRun(job))),
@@ -123,7 +123,7 @@ export class JobsPage {
                 },
             });
         return [
-            actionButton("Start now", "start"),
+            !job.is_coord_once && actionButton("Start now", "start"),
             job.paused_by ? actionButton("Resume", "resume") : actionButton("Pause", "pause"),
             job.run && actionButton("Skip this run", "skip"),
         ];

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from coord.cli.bench.benchmark import ProgressLine
 from coord.cli.bench.report import (
     BAR_COLUMNS,
     ROWS_MAX,
@@ -166,3 +167,10 @@ def test_a_bar_is_as_long_as_its_share(share: float, columns: int, ascii_only: b
     assert len(drawn_bar) <= columns
     assert bool(drawn_bar) == (share > 0)
     assert abs(len(drawn_bar) - share * columns) <= 1
+
+
+@pytest.mark.parametrize("columns", [20, 40, 60, 80])
+def test_the_progress_line_fits_the_terminal(columns: int) -> None:
+    line = ProgressLine("mixed (warm-up)").format(0.4, 31_402, columns)
+    assert len(f"{line}^C") < columns
+    assert ("31,402 ops/s" in line) == (columns >= 40)

@@ -21,6 +21,7 @@ from importlib import import_module
 from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
 from coord.__main__ import PROGRAMS
 from coord.__main__ import main as dispatch
@@ -142,6 +143,19 @@ def store_global_option(ctx: click.Context, param: click.Parameter, value: Any) 
         root.params[name] = (*root.params[name], *value) if param.multiple else value
 
 
+_HAS_EMPTY_SERVER: Final = "coord.has_empty_server"
+"""The key in `click.Context.meta` that records an empty `--server` after the command's name."""
+
+
+def store_servers(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+    """Like `store_global_option`. `bind_job` handles an empty value, because that depends on the job."""
+    if value == "":
+        if ctx.find_root().command is not cli:
+            raise click.NoSuchOption(param.opts[0], ctx=ctx)
+        ctx.meta[_HAS_EMPTY_SERVER] = True
+    store_global_option(ctx, param, value)
+
+
 class LazyGroup(SectionedGroup):
     """A group that imports the `MODULES` in order until it finds the requested command.
 
@@ -209,7 +223,7 @@ def _store_nonempty(ctx: click.Context, param: click.Parameter, value: str | Non
 
 
 TRAILING_GLOBAL_OPTIONS: Final = (
-    _hidden_option("--server", "-server", "servers", callback=store_global_option),
+    _hidden_option("--server", "-server", "servers", callback=store_servers),
     _hidden_option("--timeout", "seconds", type=SECONDS, callback=store_global_option),
     _hidden_option("--auth", multiple=True, callback=_store_auth),
     _hidden_option("--acl", "default_acl", callback=_store_acl),
@@ -322,7 +336,7 @@ class OptionWithZkCliAlias(click.Option):
     is_eager=True,
     expose_value=False,
     callback=show_version,
-    help="Same as the `version` command.",
+    help="Print the version of coord, without asking a server.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print each result as one line of JSON, for scripts.")
 def cli(**_: object) -> None:
@@ -350,16 +364,39 @@ def bind_job(
 ) -> Callable[[], int]:
     """Return a function that runs the parsed job with the global options. The shell does not use this."""
     settings = tls_settings_from(tls=tls, ca=tls_ca, cert=tls_cert, key=tls_key)
-    job = job.replaced(name=click.get_current_context().invoked_subcommand or "")
+    ctx = click.get_current_context()
+    job = job.replaced(name=ctx.invoked_subcommand or "")
+    if ctx.meta.get(_HAS_EMPTY_SERVER):
+        if job.writes:
+            servers = ""  # The job then fails as it does for an empty option before the command's name.
+        else:
+            click.echo(f"coord: warning: --server is empty, so this command uses {servers}", err=True)
     return partial(run_job, job, Target(servers, seconds, auth, settings, default_acl), as_json=as_json)
 
 
 # -- commands with their own parser, which coord.__main__ runs ------------------------------------------
 
 
+def _given_options(root: click.Context) -> dict[str, Any]:
+    """Return the values of the global options that are on the command line, by the option's name."""
+    return {
+        option.opts[0]: root.params[option.name]
+        for option in root.command.params
+        if option.name in root.params
+        and root.get_parameter_source(option.name) is ParameterSource.COMMANDLINE
+    }
+
+
 def _add_program(name: str, short_help: str) -> None:
     def forward(arguments: tuple[str, ...]) -> None:
-        sys.exit(dispatch([name, *arguments]))
+        root = click.get_current_context().find_root()
+        given = _given_options(root)
+        if name == "inspect" and given.pop("--json", False):
+            arguments = ("--json", *arguments)
+        extra = {"servers": given.pop("--server")} if name == "leave" and "--server" in given else {}
+        if given:
+            click.echo(f"coord: warning: `{name}` ignores {', '.join(given)} before its name", err=True)
+        sys.exit(dispatch([name, *arguments], **extra))
 
     command = click.argument("arguments", nargs=-1, type=click.UNPROCESSED)(forward)
     settings = {"ignore_unknown_options": True}
@@ -450,5 +487,9 @@ def explaining_unknown_options(words: Sequence[str]) -> Iterator[None]:
         if len(name) == 2:
             name = next((word for word in words if re.match(rf"-[^-]*{re.escape(name[1])}", word)), name)
         suggestion = OPTION_EQUIVALENTS.get(name) or next(iter(error.possibilities or ()), "")
-        message = f"{name}: there is no such option" + (f"; did you mean {suggestion}?" if suggestion else "")
+        message = f"{name}: there is no such option"
+        if suggestion:
+            message += f"; did you mean {suggestion}?"
+        elif re.match(r"-\.?\d", name):
+            message += "; if it is a value, put -- before it"
         raise click.UsageError(message, error.ctx) from None

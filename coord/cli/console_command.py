@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Final
 
 import click
-import trio
 
 from coord.cli.command_line import cli, reject_empty
 from coord.cli.job import ExitWith, Job, Needs
@@ -62,7 +61,7 @@ def console(
     --writable is given. Visitors use the credentials of --auth until they log in as another user.
     """
     options = {"port": port, "address": address, "names": names, "archives": archives, "writable": writable}
-    return Job(Needs.TARGET, _serve, (), options)
+    return Job(Needs.TARGET, _serve, (), options, writes=writable)
 
 
 async def _serve(
@@ -98,11 +97,9 @@ async def _serve(
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno else error
             raise ExitWith(FAILED, f"cannot listen on port {port} of {address}: {reason}") from None
-        async with trio.open_nursery() as nursery:
-            await nursery.start(serve_http, app, listening)
-            host = _host_in_url(address)
-            out(Message(f"http://{host}:{listening.getsockname()[1]}/", "address"))
-            out.flush()
+        out(Message(f"http://{_host_in_url(address)}:{listening.getsockname()[1]}/", "address"))
+        out.flush()
+        await serve_http(app, listening)
 
 
 def _host_in_url(address: str) -> str:

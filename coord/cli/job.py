@@ -65,6 +65,11 @@ class Job(QuickDataclass):
     """If set, this exit code replaces the usual one after any error."""
     name: str = ""
     """The command's name as the user typed it, such as ``getAcl``."""
+    writes: bool = False
+    """Whether the job can change anything on a server."""
+    is_stream: bool = False
+    """Whether the job only prints, so that it ends with status 0 once nobody reads its output. Any other job
+    runs to its end, and keeps its own status."""
 
     @property
     def needs_client(self) -> bool:
@@ -126,6 +131,15 @@ def with_root_client(command: ClientCommand[Rest], *arguments: Rest.args, **opti
 def long_running(job: Job) -> Job:
     """Return a copy of the job whose time limit covers connecting, but not running."""
     return job.replaced(long_running=True)
+
+
+def writing(job: Job) -> Job:
+    return job.replaced(writes=True)
+
+
+def stream(job: Job) -> Job:
+    """Return a copy of the job that runs without a time limit, until it ends or its output is closed."""
+    return job.replaced(long_running=True, is_stream=True)
 
 
 def with_servers(command: ServersCommand[Rest], *arguments: Rest.args, **options: Rest.kwargs) -> Job:

@@ -15,7 +15,7 @@ import os
 import stat
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Final, TextIO
 
 import click
@@ -82,14 +82,18 @@ class Printer:
         else:
             await trio.lowlevel.checkpoint()
 
-    async def write_forever(self) -> None:
-        """Write results as they arrive, until cancelled. Raises `OutputFailed` and `OutputClosed`."""
+    async def write_forever(self, on_closed: Callable[[], None]) -> None:
+        """Write results as they arrive, until cancelled. If the reader closes the pipe, call `on_closed`, and
+        discard the further results. Raises `OutputFailed`."""
         while True:
             await self._has_output.wait()
             self._has_output = trio.Event()
             if self._unwritten:
                 data, self._unwritten = bytes(self._unwritten), bytearray()
-                await trio.to_thread.run_sync(write_bytes, data, abandon_on_cancel=True)
+                try:
+                    await trio.to_thread.run_sync(write_bytes, data, abandon_on_cancel=True)
+                except OutputClosed:
+                    on_closed()
             if not self._unwritten:
                 self._all_written.set()
 
@@ -98,12 +102,13 @@ class Printer:
         await self._all_written.wait()
 
     def flush(self, *, after_failure: bool = False) -> None:
-        """Write the buffered output. Raises `OutputFailed` and `OutputClosed`, unless `after_failure` says
-        that there is an earlier error to report."""
+        """Write the buffered output, or discard it if the pipe is closed. Raises `OutputFailed`, unless
+        `after_failure` says that there is an earlier error to report."""
         data, self._unwritten = bytes(self._unwritten), bytearray()
         try:
-            write_bytes(data)
-        except (OutputFailed, OutputClosed):
+            with suppress(OutputClosed):
+                write_bytes(data)
+        except OutputFailed:
             if not after_failure:
                 raise
 

@@ -5,6 +5,7 @@
 - SIGINT and SIGTERM cancel the job, and the session is closed cleanly. A second signal ends the process.
 - SIGHUP also cancels the job, unless it is ignored or already has a handler.
 - If a job ends early, its error says how far it got.
+- A closed pipe ends only a stream (`Job.is_stream`). Any other job finishes, so that its status is true.
 
 `failure_from` maps the resulting errors to messages and exit codes, for both `main` and the shell.
 """
@@ -201,9 +202,15 @@ class Execution:
         if not self.job.long_running:
             return
         try:
-            await self.out.write_forever()
-        except (OutputFailed, OutputClosed) as error:
+            await self.out.write_forever(self._end_if_stream)
+        except OutputFailed as error:
+            if self.job.writes:
+                error.add_note("the command may not have made all its changes")
             self._end(error)
+
+    def _end_if_stream(self) -> None:
+        if self.job.is_stream:
+            self._end(OutputClosed())
 
     async def _finish_output(self) -> None:
         """After the session has ended, wait until the output is written, but only briefly after a signal."""

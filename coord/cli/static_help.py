@@ -34,10 +34,12 @@ Exit codes:
   130  interrupted by Ctrl-C (143: by SIGTERM, 129: by SIGHUP)
 
 \b
-Options can be given before or after the command, but --timeout must come
-before `lock`, `elect` and `once`. It covers both connecting and running the
-command. Commands on whole subtrees (ls -R, tree, locks, export, import,
-deleteall, setAcl -R) have no time limit while the client is connected.
+Client commands accept these options before or after their name, but
+--timeout must come before `lock`, `elect` and `once`. It covers both
+connecting and running the command. Commands on whole subtrees (ls -R, tree,
+locks, export, import, deleteall, setAcl -R) have no time limit while the
+client is connected. `serve`, `demo`, `ensemble`, `init`, `leave`, `restore`,
+`inspect`, `migrate` and `salvage` have their own options instead.
 """
 """The end of the help. ``\\b`` keeps click from wrapping the lines up to the next empty one."""
 
@@ -149,7 +151,8 @@ Options:
                                   is in a separate file. Environment:
                                   COORD_TLS_KEY, and COORD_TLS_PASSWORD for its
                                   password.
-  --version                       Same as the `version` command.
+  --version                       Print the version of coord, without asking a
+                                  server.
   --json                          Print each result as one line of JSON, for
                                   scripts.
   -h, --help                      Show this message and exit.

@@ -16,7 +16,7 @@ import trio
 from coord import Client, CoordError, NoNode
 from coord.cli.command_line import cli, path_argument
 from coord.cli.completion import complete_path
-from coord.cli.job import Job, long_running, with_client
+from coord.cli.job import Job, long_running, stream, with_client
 from coord.cli.output_file import OWNER_ONLY, is_standard_output, output_file
 from coord.cli.user_state import import_secret
 from coord.internal.formatting import format_size
@@ -68,7 +68,8 @@ def export(file: str | None, **options: Any) -> Job:
     imported as plain znodes. Null data is imported as empty data.
     """
     name = None if file == "-" else file
-    return long_running(with_client(export_subtree, file=name, **options))
+    job = with_client(export_subtree, file=name, **options)
+    return stream(job) if name is None else long_running(job)
 
 
 @cli.command("import")
@@ -104,7 +105,7 @@ def import_(file: str, **options: Any) -> Job:
     """
     source = ImportFile(file)
     job = with_client(import_resumably, source, **options)
-    return long_running(job.replaced(before=source.check, after=source.close))
+    return long_running(job.replaced(before=source.check, after=source.close, writes=not options["dry_run"]))
 
 
 async def import_resumably(zk: Client, out: Output, /, source: ImportFile, **options: Any) -> None:

@@ -9,8 +9,8 @@ import click
 
 from coord import OPEN_ACL
 from coord.cli.bench.workload import DEFAULT_OPERATIONS, OPERATIONS, Plan
-from coord.cli.command_line import cli, store_global_option
-from coord.cli.job import Job, long_running, with_client
+from coord.cli.command_line import cli, store_global_option, store_servers
+from coord.cli.job import Job, long_running, with_client, writing
 
 SECTION = "Servers"
 
@@ -33,7 +33,7 @@ class Finite(click.FloatRange):
     "servers",
     metavar="HOST:PORT[,…][/CHROOT]",
     expose_value=False,
-    callback=store_global_option,
+    callback=store_servers,
     help="Servers to measure; the clients are spread across them. Can also be given before the command.",
 )
 @click.option(
@@ -144,8 +144,6 @@ def bench(operations: tuple[str, ...], requests: int | None, duration: float | N
     global_options = click.get_current_context().find_root().params
     acl = global_options.get("default_acl") or OPEN_ACL
     plan = Plan(operations=chosen, requests=requests, seconds=duration, acl=acl, **options)
-    return long_running(
-        with_client(
-            load, plan, auth=global_options.get("auth") or (), timeout=global_options.get("seconds") or 10.0
-        )
-    )
+    auth = global_options.get("auth") or ()
+    timeout = global_options.get("seconds") or 10.0
+    return long_running(writing(with_client(load, plan, auth=auth, timeout=timeout)))

@@ -16,7 +16,7 @@ import click
 
 from coord.cli.child_command import RunsChildCommand, command_argument
 from coord.cli.command_line import as_bytes, cli, path_argument
-from coord.cli.job import Job, with_client
+from coord.cli.job import Job, with_client, writing
 from coord.cli.locks import run_locked
 from coord.cli.locks.run_locked import LockOptions
 from coord.recipes import CURATOR, CURATOR_LATCH, KAZOO, Layout
@@ -169,5 +169,5 @@ def _job(
         revocable=revocable,
         verbose=verbose,
     )
-    job = with_client(run, path, command, lock_options, **options)
+    job = writing(with_client(run, path, command, lock_options, **options))
     return job.replaced(long_running=True, session_timeout=session_timeout, failure_code=run_locked.FAILED)

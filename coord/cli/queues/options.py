@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from coord.cli.command_line import cli, path_argument, reject_empty
-from coord.cli.job import Job, long_running, with_client
+from coord.cli.job import Job, long_running, with_client, writing
 from coord.cli.queues import commands
 from coord.cli.queues.commands import QueueAddress
 from coord.cli.views.options import parse_session_id
@@ -84,13 +84,13 @@ def queue(
         )
     address = _address(path, layout, lock_path, is_repair=repairs > 0)
     if put_back is not None:
-        return with_client(commands.put_back, address, put_back)
+        return writing(with_client(commands.put_back, address, put_back))
     if put_back_all:
-        return long_running(with_client(commands.put_back_all, address))
+        return long_running(writing(with_client(commands.put_back_all, address)))
     if remove is not None:
-        return with_client(commands.remove, address, remove)
+        return writing(with_client(commands.remove, address, remove))
     if release is not None:
-        return with_client(commands.release, address, release, session_id)
+        return writing(with_client(commands.release, address, release, session_id))
     return with_client(commands.show, address, limit)
 
 

@@ -7,8 +7,10 @@ but returns a `Job`: a deferred call of the private function that follows it.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+import re
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from copy import copy
+from dataclasses import dataclass, field
 from typing import Concatenate, Final, ParamSpec, Protocol
 
 import click
@@ -25,9 +27,9 @@ from coord.cli.command_line import (
     path_argument,
     unknown_command_message,
 )
-from coord.cli.job import Job, Needs
+from coord.cli.job import Job, Needs, writing
 from coord.cli.shell.session import Auth, ShellSession, ShellWatches, WatchKind
-from coord.cli.znodes.multi import OPERATIONS, not_allowed_message, run_transaction
+from coord.cli.znodes.multi import OPERATIONS, TransactionFailed, not_allowed_message, run_transaction
 from coord.cli.znodes.multi import multi as multi_command
 from coord.tools.command_io import STANDARD_INPUT, Output
 from coord.tools.results import Message
@@ -42,6 +44,7 @@ NOT_IN_SHELL: Final = (*PROGRAMS, "bench", "shell", "completion")
 """Commands that are separate programs, and so are not available in the shell."""
 
 READS_STDIN: Final = ("create", "set", "multi", "import", "reconfig")
+WRITES_FILE: Final = ("backup", "export")
 
 
 COMMANDS: Final = SectionedGroup(
@@ -81,6 +84,41 @@ def parse(words: Sequence[str], group: click.Group, *, reads_stdin: bool = False
     return job.replaced(name=name)
 
 
+def without_json_option(words: Sequence[str]) -> Sequence[str]:
+    return (words[1:] or ["help"]) if words[0] == "--json" else words
+
+
+def _parse_if_valid(words: Sequence[str]) -> Job | None:
+    """Return the job that the line would be outside a transaction, or None if it has none."""
+    try:
+        return parse(without_json_option(words), COMMANDS)
+    except (click.ClickException, CoordError, ValueError):
+        return None
+
+
+def is_read(words: Sequence[str]) -> bool:
+    """Whether the line is a valid command that changes neither a server nor the shell."""
+    job = _parse_if_valid(words)
+    return job is not None and not job.writes and (job.needs is not Needs.SHELL or job.command is _history)
+
+
+def may_write(lines: Iterable[Sequence[str]]) -> bool:
+    """Whether any of the lines before a `quit` is a write, or is invalid and may have been meant as one."""
+    for words in dict.fromkeys(map(tuple, lines)):
+        job = _parse_if_valid(words)
+        if job is None or job.writes or (job.name in WRITES_FILE and not job.is_stream):
+            return True
+        if job.command is _quit:
+            break
+    return False
+
+
+def begins_transaction(text: str) -> bool:
+    """Whether text that cannot be split into commands seems to begin a transaction without ending it."""
+    found = re.findall(r"(?:^|[;\n])[ \t]*(multi|commit|abort)\s*?(?=[;\n#]|$)", text)
+    return found[-1:] == ["multi"]
+
+
 def visible_names(group: click.Group) -> list[str]:
     return [name for name, command in group.commands.items() if not command.hidden]
 
@@ -91,6 +129,16 @@ def _unknown_message(name: str, group: click.Group) -> str:
     return unknown_command_message(name, visible_names(group), list_all="`help`")
 
 
+@dataclass
+class OpenTransaction:
+    """The operations that the shell has collected since `multi`."""
+
+    jobs: list[Job] = field(default_factory=list)
+    has_rejected_line: bool = False
+    """Whether an operation is missing, so that `commit` must fail. The later lines are still collected,
+    because they must not run on their own."""
+
+
 class ShellState(Protocol):
     """The parts of `shell.Shell` that the commands use."""
 
@@ -98,7 +146,7 @@ class ShellState(Protocol):
     watches: ShellWatches
     auth: Auth
     history: list[str]
-    transaction: list[Job] | None
+    transaction: OpenTransaction | None
 
     def quit(self) -> None: ...
 
@@ -246,7 +294,7 @@ async def _history(shell: ShellState, out: Output) -> None:
 @click.argument("number", type=int)
 def redo(number: int) -> Job:
     """Run a line of the history again."""
-    return with_shell(_redo, number).replaced(long_running=True)
+    return with_shell(_redo, number).replaced(long_running=True, writes=True)
 
 
 async def _redo(shell: ShellState, out: Output, number: int) -> int:
@@ -312,10 +360,11 @@ def multi(operations: tuple[str, ...], file: str | None) -> Job:
     """Run several operations in one transaction.
 
     Without arguments, the operations are read from the following lines, up to `commit` or `abort`. The
-    operations are create, set and delete, with their usual arguments, and check -v VERSION PATH.
+    operations are create, set and delete, with their usual arguments, and check -v VERSION PATH. If a line
+    other than a read is rejected, `commit` fails.
     """
     if not operations and file is None:
-        return with_shell(_begin)
+        return writing(with_shell(_begin))
     assert multi_command.callback is not None
     job = multi_command.callback(operations=operations, file=file)
     assert isinstance(job, Job)
@@ -323,7 +372,7 @@ def multi(operations: tuple[str, ...], file: str | None) -> Job:
 
 
 async def _begin(shell: ShellState, out: Output) -> None:
-    shell.transaction = []
+    shell.transaction = OpenTransaction()
 
 
 @TRANSACTION_COMMANDS.command()
@@ -334,8 +383,11 @@ def commit() -> Job:
 
 async def _commit(shell: ShellState, out: Output) -> None:
     """Commit the collected operations. The transaction ends even if this fails."""
-    jobs, shell.transaction = shell.transaction or [], None
-    await run_transaction(await shell.session.client(), out, jobs)
+    transaction = shell.transaction or OpenTransaction()
+    shell.transaction = None
+    if transaction.has_rejected_line:
+        raise TransactionFailed("a line of the transaction was rejected; none of its operations were applied")
+    await run_transaction(await shell.session.client(), out, transaction.jobs)
 
 
 @TRANSACTION_COMMANDS.command()

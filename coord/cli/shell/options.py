@@ -31,7 +31,7 @@ def shell(lines: tuple[str, ...], *, keep_going: bool) -> Job:
     watch events as they arrive. `help` lists the commands. If standard input is not a terminal, the shell
     runs its lines until one fails, and exits with that line's exit code.
     """
-    return Job(Needs.TARGET, _run_shell, (lines or None,), {"keep_going": keep_going})
+    return Job(Needs.TARGET, _run_shell, (lines or None,), {"keep_going": keep_going}, writes=True)
 
 
 async def _run_shell(target: Target, out: Output, lines: tuple[str, ...] | None, *, keep_going: bool) -> int:

@@ -22,7 +22,7 @@ import trio
 
 from coord.cli.output import write_bytes
 from coord.internal.text_files import NOT_UTF_8, decode_text, has_invalid_utf_8
-from coord.tools.command_io import InputUnreadable
+from coord.tools.command_io import CONTENT_BYTES_MAX, InputUnreadable
 
 
 class Severity(Enum):
@@ -55,6 +55,9 @@ class LineReader(Protocol):
     async def read(self) -> str:
         """Return the next line, or several that were pasted together. Raises `EOFError` at the end."""
 
+    async def read_rest(self) -> str | None:
+        """Return all remaining lines of a script, or None if its end does not arrive soon."""
+
     def location(self) -> str:
         """Return the location of the last line for error messages, such as ``line 3``, or "" if none is
         needed."""
@@ -73,6 +76,8 @@ class LineReader(Protocol):
 
 
 READ_BYTES: Final = 65536
+REST_SECONDS: Final = 2.0
+"""How long `read_rest` waits for the end of a pipe, which may never come."""
 
 
 class PlainReader:
@@ -113,6 +118,9 @@ class ArgumentReader(PlainReader):
             raise EOFError
         return self._lines.pop(0)
 
+    async def read_rest(self) -> str | None:
+        return "\n".join(self._lines)
+
 
 class ScriptReader(PlainReader):
     """Reads a script from standard input."""
@@ -131,13 +139,7 @@ class ScriptReader(PlainReader):
 
     async def read(self) -> str:
         while b"\n" not in self._buffer and not self._ended:
-            await self._wait_readable()
-            try:
-                more = os.read(self._file, READ_BYTES)
-            except OSError as error:
-                raise InputUnreadable(f"standard input: {error.strerror}") from None
-            self._buffer += more
-            self._ended = not more
+            await self._read_more()
         if not self._buffer:
             raise EOFError
         line, _, rest = bytes(self._buffer).partition(b"\n")
@@ -149,6 +151,21 @@ class ScriptReader(PlainReader):
         if has_invalid_utf_8(text):
             self.print_error(f"{NOT_UTF_8}; using its bytes unchanged")
         return text
+
+    async def read_rest(self) -> str | None:
+        with trio.move_on_after(REST_SECONDS):
+            while not self._ended and len(self._buffer) < CONTENT_BYTES_MAX:
+                await self._read_more()
+        return self._buffer.decode("utf-8", "surrogateescape") if self._ended else None
+
+    async def _read_more(self) -> None:
+        await self._wait_readable()
+        try:
+            more = os.read(self._file, READ_BYTES)
+        except OSError as error:
+            raise InputUnreadable(f"standard input: {error.strerror}") from None
+        self._buffer += more
+        self._ended = not more
 
     async def _wait_readable(self) -> None:
         try:

@@ -4,7 +4,10 @@
   SIGHUP (unless it is ignored), and Ctrl-C in a script end the shell, which closes the session at the server.
 - After a failed command, an interactive shell continues. A script ends with the exit code of the first
   failure, unless it runs with ``--keep-going``.
-- After ``multi``, operations are only collected. Nothing is sent before ``commit``.
+- After ``multi``, operations are only collected. Nothing is sent before ``commit``, which fails if a line
+  other than a read was rejected.
+- If the output is closed, the shell finishes the current command, unless that is a stream, and runs no other.
+  It fails if the rest of the script may have a write.
 """
 
 from __future__ import annotations
@@ -12,8 +15,9 @@ from __future__ import annotations
 import os
 import signal
 import sys
+from collections import deque
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from math import inf
 from typing import Any, Final
 
@@ -24,8 +28,9 @@ from coord import BadArguments, Watch
 from coord.cli.credentials import using_credentials
 from coord.cli.job import Job, Needs
 from coord.cli.output import OutputClosed, OutputFailed, Printer
-from coord.cli.quoting import UnclosedQuote, split_lines
+from coord.cli.quoting import Command, UnclosedQuote, split_lines
 from coord.cli.runner import (
+    FAILED,
     INTERRUPTED,
     SESSION_SECONDS,
     SIGNALLED,
@@ -34,7 +39,16 @@ from coord.cli.runner import (
     Target,
     failure_from,
 )
-from coord.cli.shell.commands import COMMANDS, TRANSACTION_COMMANDS, parse
+from coord.cli.shell.commands import (
+    COMMANDS,
+    TRANSACTION_COMMANDS,
+    OpenTransaction,
+    begins_transaction,
+    is_read,
+    may_write,
+    parse,
+    without_json_option,
+)
 from coord.cli.shell.readers import (
     ArgumentReader,
     DumbTerminalReader,
@@ -74,7 +88,10 @@ class Shell:
         self._scope = trio.CancelScope()  # around the current line or command
         self._exiting = False
         self._signal = 0
-        self._output_ended: Exception | None = None
+        self._unrun: deque[Command] = deque()  # the remaining commands of the current input
+        self._must_finish = False  # whether a command other than a stream is running
+        self._is_output_closed = False
+        self._output_failure: OutputFailed | None = None
         self.session = ShellSession(
             nursery, lambda text, severity: self.reader.notify(text, severity), target.default_acl
         )
@@ -82,8 +99,7 @@ class Shell:
         self.auth: Auth = target.auth
         self.history: list[str] = []
         """All previous lines, for the commands `history` and `redo`."""
-        self.transaction: list[Job] | None = None
-        """The operations collected since `multi`, or None outside a transaction."""
+        self.transaction: OpenTransaction | None = None
 
     def quit(self) -> None:
         """End the shell after the current line."""
@@ -97,7 +113,7 @@ class Shell:
         state, server, session_id = self.session.status()
         text = f"[coord: {server}({state}) {len(self.history)}] "
         if self.transaction is not None:
-            text = f"multi {len(self.transaction) + 1}> "
+            text = f"multi {len(self.transaction.jobs) + 1}> "
         session = f"  session {in_hex(session_id)}" if session_id else ""
         watches = f"  watches {len(self.watches)}" if len(self.watches) else ""
         return Prompt(text, state, f" {state}  {server}{session}{watches}")
@@ -105,7 +121,7 @@ class Shell:
     # -- lines ----------------------------------------------------------------------------------------
 
     async def run(self) -> int:
-        """Run the shell, and return the exit code. Raises `OutputFailed`, `OutputClosed`."""
+        """Run the shell, and return the exit code. Raises `OutputFailed`."""
         self.session.on_change = self.reader.redraw
         await self.session.open(self._target.servers, self.auth)
         if self.reader.interactive:
@@ -115,7 +131,9 @@ class Shell:
                 self.reader.notify(f"{self._last_log.text}; still trying", Severity.WARNING)
         first_failure = 0
         while not self._exiting:
-            code = await self._run_next_input()
+            code = await (self._end_without_output() if self._is_output_closed else self._run_next_input())
+            if self._output_failure is not None:
+                raise self._output_failure
             first_failure = first_failure or code
         if self._signal:
             return SIGNALLED + self._signal
@@ -126,21 +144,36 @@ class Shell:
         try:
             with trio.CancelScope() as self._scope:
                 text = await self.reader.read()
-            if self._scope.cancel_called:  # even if the line was complete by then
+            if self._scope.cancel_called and not self._is_output_closed:  # even if the line is complete
                 self._report_interruption()
                 return 0
-            commands = split_lines(text, semicolons=self.reader.semicolons)
+            self._unrun.extend(split_lines(text, semicolons=self.reader.semicolons))
         except EOFError:
             return self._end_of_input()
         except UnclosedQuote as error:
-            return self._failed(USAGE, str(error))
+            if self.transaction is None and begins_transaction(text):
+                self.transaction = OpenTransaction()
+            code = self._failed(USAGE, str(error))
+            self._reject_line()
+            return code
         first_failure = 0
-        for command in commands:
-            if not self._exiting:
-                self.history.append(command.text)
-                code = await self._run_command(command.words)
-                first_failure = first_failure or code
+        while self._unrun and not self._exiting and not self._is_output_closed:
+            command = self._unrun.popleft()
+            self.history.append(command.text)
+            code = await self._run_command(command.words)
+            first_failure = first_failure or code
         return first_failure
+
+    async def _end_without_output(self) -> int:
+        """End the shell. The rest of the script does not run, because it may rely on the lost output."""
+        self._exiting = True
+        rest = await self.reader.read_rest()
+        if rest is not None and self.transaction is None:
+            with suppress(UnclosedQuote):
+                commands = [*self._unrun, *split_lines(rest, semicolons=self.reader.semicolons)]
+                if not may_write(command.words for command in commands):
+                    return 0
+        return self._failed(FAILED, "the output was closed, so the rest of the script has not run")
 
     def _end_of_input(self) -> int:
         if self.transaction is None:
@@ -156,6 +189,13 @@ class Shell:
         self._exiting = self._exiting or not (self.reader.interactive or self._keep_going)
         return code
 
+    def _reject_line(self) -> None:
+        """Make the open transaction fail, if there is one, because it lacks one of its lines."""
+        if self.transaction is not None and not self.transaction.has_rejected_line:
+            self.transaction.has_rejected_line = True
+            if not self._exiting:
+                self.reader.print_error("this transaction cannot be committed; `abort` it, and begin again")
+
     async def redo(self, text: str) -> int:
         """Run `text` again, and put it in the history in place of the `redo` line. Raises `BadArguments` if
         it is itself a `redo`."""
@@ -168,19 +208,25 @@ class Shell:
     # -- commands -------------------------------------------------------------------------------------
 
     async def _run_command(self, words: list[str]) -> int:
+        code = await self._parse_and_run(words)
+        if code and self.transaction is not None and not is_read(words):
+            self._reject_line()
+        return code
+
+    async def _parse_and_run(self, words: Sequence[str]) -> int:
         as_json = self._as_json or words[0] == "--json"
-        if words[0] == "--json":
-            words = words[1:] or ["help"]
-        job: Job | None = None
+        words = without_json_option(words)
         try:
             job = parse(words, self.group(), reads_stdin=self.reader.reads_stdin)
-            if job is None:
+            if job is None:  # The line has asked for help, perhaps by mistake, as in `set /flags -h`.
+                if len(words) > 2:
+                    self._reject_line()
                 return 0
             if self.transaction is not None and job.needs is Needs.CLIENT:  # `commit` and `abort` still run
-                return await self._add_to_transaction(job, self.transaction)
+                return await self._add_to_transaction(job, self.transaction.jobs)
             code = await self._run_job(job, ShellPrinter(self.watches, as_json=as_json))
             return self._failed(code, "") if code else 0
-        except (OutputFailed, OutputClosed):
+        except OutputFailed:
             raise
         except Exception as error:
             failure = failure_from(error)
@@ -199,6 +245,7 @@ class Shell:
 
     async def _run_job(self, job: Job, out: ShellPrinter) -> int:
         code, failure = INTERRUPTED, None
+        self._must_finish = not job.is_stream
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._write, out)
             with trio.CancelScope() as self._scope:
@@ -209,12 +256,15 @@ class Shell:
                     failure = error
                 await out.wait_written()
             nursery.cancel_scope.cancel(reason="the command is done")
-        if self._output_ended is not None:
-            raise self._output_ended
+        self._must_finish = False
+        if self._output_failure is not None:
+            raise self._output_failure
         if failure is not None:
             if out.progress_summary:
                 failure.add_note(out.progress_summary)
             raise failure
+        if self._is_output_closed and job.is_stream:
+            return 0
         if self._scope.cancelled_caught:
             self._report_interruption(out.progress_summary)
         return code
@@ -264,15 +314,28 @@ class Shell:
 
     async def _write(self, out: ShellPrinter) -> None:
         try:
-            await out.write_forever()
-        except (OutputFailed, OutputClosed) as error:
-            self._output_ended = error
+            await out.write_forever(self._on_output_closed)
+        except OutputFailed as error:
+            self._on_output_failed(error)
+
+    def _on_output_closed(self) -> None:
+        self._is_output_closed = True
+        if not self._must_finish:
             self._scope.cancel(reason="nobody reads the output")
+
+    def _on_output_failed(self, error: OutputFailed) -> None:
+        self._output_failure = error
+        self._scope.cancel(reason="the output cannot be written")
 
     # -- events and signals ---------------------------------------------------------------------------
 
     def _print_event(self, event: Result) -> None:
-        self.reader.print_event(encode_result(event, as_json=self._as_json))
+        try:
+            self.reader.print_event(encode_result(event, as_json=self._as_json))
+        except OutputClosed:
+            self._on_output_closed()
+        except OutputFailed as error:
+            self._on_output_failed(error)
         self.reader.redraw()
 
     async def handle_signals(self, task_status: trio.TaskStatus[None]) -> None:

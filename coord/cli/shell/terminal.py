@@ -104,6 +104,9 @@ class TerminalReader:
             self._reading = False
             self._flush_output()
 
+    async def read_rest(self) -> str | None:
+        return ""
+
     def location(self) -> str:
         return ""
 

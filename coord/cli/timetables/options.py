@@ -20,7 +20,7 @@ import click
 from coord import Client
 from coord.cli.child_command import RunsChildCommand, command_argument
 from coord.cli.command_line import as_bytes, cli, path_argument
-from coord.cli.job import Job, with_client
+from coord.cli.job import Job, with_client, writing
 from coord.cli.locks.options import SECONDS
 from coord.cli.locks.run_locked import FAILED, LockOptions
 from coord.cli.locks.supervisor import print_error
@@ -187,7 +187,7 @@ def once(
     options = LockOptions(as_bytes(name), grace=grace)
     schedule = _schedule(every, cron, zone)
     job = with_client(run_once.once, path, command, schedule, options, quiet=quiet, time_limit=time_limit)
-    return job.replaced(long_running=True, session_timeout=session_timeout, failure_code=FAILED)
+    return job.replaced(writes=True, long_running=True, session_timeout=session_timeout, failure_code=FAILED)
 
 
 @cli.command()
@@ -220,7 +220,7 @@ def jobs(path: str, action: str | None) -> Job:
     async def control(zk: Client, out: Output) -> None:
         await scheduled_jobs.control_job(zk, path, action)
 
-    return with_client(control)
+    return writing(with_client(control))
 
 
 # -- the local time zone --------------------------------------------------------------------------------

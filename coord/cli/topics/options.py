@@ -10,7 +10,7 @@ from click.core import ParameterSource
 
 from coord import Client
 from coord.cli.command_line import TRAILING_GLOBAL_OPTIONS, cli
-from coord.cli.job import ClientCommand, Job, Rest, long_running, with_client
+from coord.cli.job import ClientCommand, Job, Rest, long_running, with_client, writing
 from coord.cli.topics import commands
 from coord.cli.topics.recover import read_inventory, run_recovery
 from coord.recipes.kafka.records import INT_MAX, Replicas, TopicPartition
@@ -149,7 +149,7 @@ def create(
         raise click.UsageError(
             "expected either --partitions and --replication-factor, or --replica-assignment"
         )
-    return _in_cluster(commands.create, topic, assignment, partitions, replication)
+    return writing(_in_cluster(commands.create, topic, assignment, partitions, replication))
 
 
 @topics.command()
@@ -157,14 +157,14 @@ def create(
 @click.argument("topic")
 def extend(topic: str, partitions: int) -> Job:
     """Add partitions to a topic."""
-    return _in_cluster(commands.extend, topic, partitions)
+    return writing(_in_cluster(commands.extend, topic, partitions))
 
 
 @topics.command()
 @click.argument("topic")
 def delete(topic: str) -> Job:
     """Delete a topic and its data."""
-    return _in_cluster(commands.delete, topic)
+    return writing(_in_cluster(commands.delete, topic))
 
 
 @topics.command()
@@ -177,7 +177,7 @@ def move(partition: str, brokers: str) -> Job:
 
     The first broker becomes the preferred leader. This replaces a pending move of the partition.
     """
-    return _in_cluster(commands.move, parse_partition(partition), parse_brokers(brokers))
+    return writing(_in_cluster(commands.move, parse_partition(partition), parse_brokers(brokers)))
 
 
 @topics.command()
@@ -190,7 +190,7 @@ def cancel(partitions: tuple[str, ...], cancels_all: bool) -> Job:
     """
     if cancels_all == bool(partitions):
         raise click.UsageError("expected either partitions or --all")
-    return _in_cluster(commands.cancel, list(map(parse_partition, partitions)) or None)
+    return writing(_in_cluster(commands.cancel, list(map(parse_partition, partitions)) or None))
 
 
 @topics.command()
@@ -229,7 +229,7 @@ def plan(
     job = _in_cluster(
         commands.plan, drained, filled, topic, replication, execute=execute, batch_size=batch_size
     )
-    return long_running(job)
+    return long_running(job.replaced(writes=execute))
 
 
 @topics.command()
@@ -257,7 +257,8 @@ def elect(partition: str, broker: int | None, leader_epoch: int | None, force: b
     """
     if leader_epoch is not None and broker is None:
         raise click.UsageError("--leader-epoch needs --broker")
-    return _in_cluster(commands.elect, parse_partition(partition), broker, leader_epoch, force=force)
+    job = _in_cluster(commands.elect, parse_partition(partition), broker, leader_epoch, force=force)
+    return job.replaced(writes=force)
 
 
 @topics.command()
@@ -318,7 +319,8 @@ def recover(files: tuple[str, ...], brokers: tuple[str, ...], lost: tuple[str, .
     all_ids = parse_brokers(",".join(brokers))
     lost_ids = parse_brokers(",".join(lost)) if lost else ()
     inventories = {name: read_inventory(name) for name in files}
-    return long_running(with_client(run_recovery, _chroot(), inventories, all_ids, lost_ids, execute=execute))
+    job = with_client(run_recovery, _chroot(), inventories, all_ids, lost_ids, execute=execute)
+    return long_running(job.replaced(writes=execute))
 
 
 @topics.command("cluster-id")
@@ -333,7 +335,7 @@ def cluster_id(new: str | None, force: bool) -> Job:
     """
     if force and new is None:
         raise click.UsageError("--force needs an ID")
-    return with_client(commands.cluster_id, _chroot(), new, force=force)
+    return with_client(commands.cluster_id, _chroot(), new, force=force).replaced(writes=new is not None)
 
 
 @topics.command()
@@ -344,4 +346,4 @@ def retire(broker: int) -> Job:
     This drops the removals that would tell the broker to discard replicas. It moves no replicas, so drain the
     broker first.
     """
-    return _in_cluster(commands.retire, broker)
+    return writing(_in_cluster(commands.retire, broker))

@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from coord.cli.command_line import cli, path_argument, wants_json
-from coord.cli.job import Job, long_running, with_client, with_servers
+from coord.cli.job import Job, long_running, stream, with_client, with_servers, writing
 from coord.cli.views.watch import watch_subtree
 from coord.tools import lock_listing, lock_release
 from coord.tools.brokers import list_brokers
@@ -41,7 +41,8 @@ def locks(path: str, watch: bool) -> Job:
     The search skips subtrees that you may not read, and --watch shows only the lock at PATH. The exit code is
     1 if PATH itself has no holder, even if locks below it are held.
     """
-    return long_running(with_client(lock_listing.locks, path, watch=watch))
+    job = with_client(lock_listing.locks, path, watch=watch)
+    return stream(job) if watch else long_running(job)
 
 
 def parse_session_id(ctx: click.Context, param: click.Parameter, value: str | None) -> int | None:
@@ -76,9 +77,8 @@ def unlock(path: str, force: bool, session_id: int | None) -> Job:
 
     The exit code is 1 if a holder has kept the lock, or if there was no holder.
     """
-    return with_client(
-        lock_release.force_unlock if force else lock_release.unlock, path, session_id=session_id
-    )
+    release = lock_release.force_unlock if force else lock_release.unlock
+    return writing(with_client(release, path, session_id=session_id))
 
 
 @cli.command()
@@ -90,7 +90,7 @@ def leader(path: str, watch: bool) -> Job:
     The exit code is 1 if there is no leader.
     """
     job = with_client(lock_listing.leader, path, watch=watch)
-    return long_running(job) if watch else job
+    return stream(job) if watch else job
 
 
 @cli.command()
@@ -128,8 +128,8 @@ def watch(path: str, with_data: bool, count: int | None, as_tree: bool) -> Job:
             async def draw(zk: Any, out: Any) -> int:
                 return await live_tree(zk, path, with_data=with_data)
 
-            return long_running(with_client(draw))
-    return long_running(with_client(watch_subtree, path, with_data=with_data, count=count))
+            return stream(with_client(draw))
+    return stream(with_client(watch_subtree, path, with_data=with_data, count=count))
 
 
 @cli.command()
@@ -156,4 +156,4 @@ def top(**options: Any) -> Job:
     as_json = wants_json()
     top_options = top_view.TopOptions(**options)
     job = with_servers(top_view.top, top_options, live=is_terminal() and not as_json, as_json=as_json)
-    return job if top_options.once else long_running(job)
+    return job if top_options.once else stream(job)

@@ -200,14 +200,14 @@ def multi(operations: tuple[str, ...], file: str | None) -> Job:
     if file is None:
         return transaction_job("\n".join(operations))
     script = Script(Content(file=file))
-    return Job(Needs.CLIENT, script.run, (), {}, before=script.load)
+    return Job(Needs.CLIENT, script.run, (), {}, before=script.load, writes=True)
 
 
 def transaction_job(text: str) -> Job:
     """Return a job that runs the operations in the text. Raises `click.UsageError` for an invalid one."""
     script = Script(Content(as_bytes(text)))
     script.parse()
-    return Job(Needs.CLIENT, script.run, (), {}, before=script.load)
+    return Job(Needs.CLIENT, script.run, (), {}, before=script.load, writes=True)
 
 
 class Script:

@@ -25,7 +25,7 @@ from coord.cli.command_line import (
     watch_option,
 )
 from coord.cli.completion import complete_path
-from coord.cli.job import ClientCommand, Job, long_running, with_client
+from coord.cli.job import ClientCommand, Job, long_running, stream, with_client, writing
 from coord.cli.znodes import commands, quotas
 from coord.tools.command_io import Content
 from coord.tools.subtrees import commands as subtrees
@@ -132,7 +132,7 @@ def get(**options: Any) -> Job:
     """Print a znode's data."""
     if options["raw"] and options["with_stat"]:
         raise click.UsageError("--raw cannot be combined with -s")
-    return _long_running_if_watching(with_client(commands.get, **options), options)
+    return _stream_if_watching(with_client(commands.get, **options), options)
 
 
 @cli.command("set", cls=LegacySyntaxCommand, option="version", newer="set -v VERSION PATH DATA")
@@ -161,8 +161,8 @@ def ls(*, recursive: bool, **options: Any) -> Job:
     if recursive and (options["with_stat"] or options["with_watch"]):
         raise click.UsageError("-R cannot be combined with -s or -w")
     if recursive:
-        return long_running(with_client(subtrees.list_all, options["path"]))  # no overall time limit
-    return _long_running_if_watching(with_client(commands.ls, **options), options)
+        return stream(with_client(subtrees.list_all, options["path"]))
+    return _stream_if_watching(with_client(commands.ls, **options), options)
 
 
 @cli.command(cls=LegacySyntaxCommand, option="with_watch", newer="stat -w PATH")
@@ -170,7 +170,7 @@ def ls(*, recursive: bool, **options: Any) -> Job:
 @path_argument
 def stat(**options: Any) -> Job:
     """Print a znode's Stat. With -w, the znode need not exist yet."""
-    return _long_running_if_watching(with_client(commands.stat, **options), options)
+    return _stream_if_watching(with_client(commands.stat, **options), options)
 
 
 @cli.command(cls=LegacySyntaxCommand, option="version", newer="delete -v VERSION PATH")
@@ -178,7 +178,7 @@ def stat(**options: Any) -> Job:
 @path_argument
 def delete(**options: Any) -> Job:
     """Delete a znode that has no children."""
-    return with_client(commands.delete, **options)
+    return writing(with_client(commands.delete, **options))
 
 
 @cli.command("deleteall")
@@ -193,7 +193,7 @@ def delete(**options: Any) -> Job:
 @path_argument
 def delete_all(**options: Any) -> Job:
     """Delete a znode and everything below it."""
-    return long_running(with_client(subtrees.delete_all, **options))
+    return long_running(writing(with_client(subtrees.delete_all, **options)))
 
 
 @cli.command("getAcl")
@@ -223,8 +223,8 @@ def set_acl(*, recursive: bool, force: bool, **options: Any) -> Job:
     """
     if recursive:
         force = force or not sys.stdin.isatty()  # existing scripts must keep working without --force
-        return long_running(with_client(subtrees.set_all_acls, force=force, **options))
-    return with_client(commands.set_acl, **options)
+        return long_running(writing(with_client(subtrees.set_all_acls, force=force, **options)))
+    return writing(with_client(commands.set_acl, **options))
 
 
 @cli.command()
@@ -283,7 +283,7 @@ def set_quota(path: str, **limits: int) -> Job:
     """
     if quotas.Quota(**limits) == quotas.Quota():
         raise click.UsageError("at least one limit is required: -n, -b, -N or -B")
-    return with_client(quotas.set_quota, path, quotas.Quota(**limits))
+    return writing(with_client(quotas.set_quota, path, quotas.Quota(**limits)))
 
 
 @cli.command("listquota")
@@ -299,7 +299,7 @@ def list_quota(path: str) -> Job:
 def delete_quota(path: str, **flags: bool) -> Job:
     """Remove a path's quota, or only the given limits."""
     removed = {limit: 0 for limit, is_given in flags.items() if is_given}  # any value but -1 selects a limit
-    return with_client(quotas.delete_quota, path, quotas.Quota(**removed))
+    return writing(with_client(quotas.delete_quota, path, quotas.Quota(**removed)))
 
 
 @cli.command("whoami")
@@ -320,10 +320,10 @@ def add_auth(scheme: str, credentials: str) -> Job:
     return with_client(commands.add_auth, scheme, as_bytes(credentials))
 
 
-def _long_running_if_watching(job: Job, options: dict[str, Any]) -> Job:
-    return long_running(job) if options["with_watch"] else job
+def _stream_if_watching(job: Job, options: dict[str, Any]) -> Job:
+    return stream(job) if options["with_watch"] else job
 
 
 def _with_content(content: Content, command: ClientCommand[...], **options: Any) -> Job:
     """Return a job that takes znode data. Its `before` hook reads the data before the client connects."""
-    return with_client(command, content=content, **options).replaced(before=content.read)
+    return with_client(command, content=content, **options).replaced(before=content.read, writes=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import stat
 import subprocess
@@ -234,3 +235,35 @@ def test_the_console_cannot_run_in_the_shell(script: Script) -> None:
     done = script("console\nsync /\n", "--keep-going")
     assert done.stderr == "coord: line 1: console: cannot run in the shell; run `coord console` instead\n"
     assert done.stdout == "Sync is OK\n"
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["multi", "create /new host=db1 port=5432", "delete /old; commit"],
+        ["multi", "check -v three /old", "delete /old; commit"],
+        ["multi", "create /new 'unclosed", "delete /old; commit"],
+        ["multi; create /new 'unclosed", "delete /old; commit"],
+        ["multi", "craete /new", "delete /old; commit"],
+        ["multi", "create -f /no/such/file /new", "delete /old; commit"],
+        ["multi", "set /old -h", "delete /old; commit"],
+        ["multi", "deleteall /other", "delete /old; commit"],
+        ["multi", "connect other:2181", "delete /old; commit"],
+    ],
+    ids=lambda lines: lines[-2],
+)
+def test_a_transaction_with_a_rejected_line_is_not_committed(lines, run, ok) -> None:
+    ok("create /old")
+    options = [word for line in (*lines, "multi; create /next; commit") for word in ("-c", line)]
+    ran = run(shlex.join(["shell", "--keep-going", *options]))
+    assert ran.code != 0
+    assert "a line of the transaction was rejected; none of its operations were applied" in ran.err
+    assert ok("ls /") == "[next, old, zookeeper]\n"
+
+
+@pytest.mark.parametrize("line", ["ls /", "--json get /old", "history", "create --help"])
+def test_a_read_does_not_spoil_a_transaction(line, run, ok) -> None:
+    ok("create /old")
+    run(f"shell --keep-going -c 'multi; create /new; {line}; delete /old; commit'")
+    assert ok("ls /") == "[new, zookeeper]\n"

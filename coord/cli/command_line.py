@@ -27,6 +27,7 @@ from coord.__main__ import PROGRAMS
 from coord.__main__ import main as dispatch
 from coord.cli.completion import complete_path
 from coord.cli.job import Job
+from coord.cli.output import print_warning
 from coord.cli.runner import Target, run_job
 from coord.cli.static_help import EPILOG, version_line
 from coord.client.environment import Credentials, parse_credentials, split_credentials, tls_settings_from
@@ -370,7 +371,7 @@ def bind_job(
         if job.writes:
             servers = ""  # The job then fails as it does for an empty option before the command's name.
         else:
-            click.echo(f"coord: warning: --server is empty, so this command uses {servers}", err=True)
+            print_warning(f"--server is empty, so this command uses {servers}")
     return partial(run_job, job, Target(servers, seconds, auth, settings, default_acl), as_json=as_json)
 
 
@@ -395,7 +396,7 @@ def _add_program(name: str, short_help: str) -> None:
             arguments = ("--json", *arguments)
         extra = {"servers": given.pop("--server")} if name == "leave" and "--server" in given else {}
         if given:
-            click.echo(f"coord: warning: `{name}` ignores {', '.join(given)} before its name", err=True)
+            print_warning(f"`{name}` ignores {', '.join(given)} before its name")
         sys.exit(dispatch([name, *arguments], **extra))
 
     command = click.argument("arguments", nargs=-1, type=click.UNPROCESSED)(forward)

@@ -218,13 +218,21 @@ def write_bytes(data: bytes) -> None:
         while rest:
             rest = rest[write(rest) or 0 :]
     except BrokenPipeError:
-        _discard_output()
+        _discard(sys.stdout)
         raise OutputClosed from None
     except OSError as error:
-        _discard_output()
+        _discard(sys.stdout)
         raise OutputFailed(f"cannot write the output: {error.strerror}") from None
 
 
-def _discard_output() -> None:
-    """Redirect standard output to /dev/null, so that the interpreter's final flush does not fail."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+def print_warning(text: str) -> None:
+    """Print a warning on standard error. The command continues even if that fails."""
+    try:
+        click.echo(f"coord: warning: {text}", err=True)
+    except OSError:
+        _discard(sys.stderr)
+
+
+def _discard(stream: TextIO) -> None:
+    """Redirect the stream to /dev/null, so that the interpreter's final flush does not fail."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())

@@ -11,6 +11,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from copy import copy
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Concatenate, Final, ParamSpec, Protocol
 
 import click
@@ -27,7 +28,7 @@ from coord.cli.command_line import (
     path_argument,
     unknown_command_message,
 )
-from coord.cli.job import Job, Needs, writing
+from coord.cli.job import Job, Needs
 from coord.cli.shell.session import Auth, ShellSession, ShellWatches, WatchKind
 from coord.cli.znodes.multi import OPERATIONS, TransactionFailed, not_allowed_message, run_transaction
 from coord.cli.znodes.multi import multi as multi_command
@@ -44,7 +45,15 @@ NOT_IN_SHELL: Final = (*PROGRAMS, "bench", "shell", "completion")
 """Commands that are separate programs, and so are not available in the shell."""
 
 READS_STDIN: Final = ("create", "set", "multi", "import", "reconfig")
-WRITES_FILE: Final = ("backup", "export")
+
+# fmt: off
+_NEED_OUTPUT: Final = frozenset((
+    "get", "ls", "stat", "getAcl", "getEphemerals", "getAllChildrenNumber", "listquota", "sync", "whoami",
+    "tree", "watch", "config", "version", "addWatch", "removewatches", "printwatches", "addauth", "connect",
+    "close", "history", "help", "?",
+))
+# fmt: on
+"""The commands that write to no server or file, and whose status is no verdict."""
 
 
 COMMANDS: Final = SectionedGroup(
@@ -88,29 +97,20 @@ def without_json_option(words: Sequence[str]) -> Sequence[str]:
     return (words[1:] or ["help"]) if words[0] == "--json" else words
 
 
-def _parse_if_valid(words: Sequence[str]) -> Job | None:
-    """Return the job that the line would be outside a transaction, or None if it has none."""
-    try:
-        return parse(without_json_option(words), COMMANDS)
-    except (click.ClickException, CoordError, ValueError):
-        return None
-
-
 def is_read(words: Sequence[str]) -> bool:
     """Whether the line is a valid command that changes neither a server nor the shell."""
-    job = _parse_if_valid(words)
+    try:
+        job = parse(without_json_option(words), COMMANDS)
+    except (click.ClickException, CoordError, ValueError):
+        return False
     return job is not None and not job.writes and (job.needs is not Needs.SHELL or job.command is _history)
 
 
-def may_write(lines: Iterable[Sequence[str]]) -> bool:
-    """Whether any of the lines before a `quit` is a write, or is invalid and may have been meant as one."""
-    for words in dict.fromkeys(map(tuple, lines)):
-        job = _parse_if_valid(words)
-        if job is None or job.writes or (job.name in WRITES_FILE and not job.is_stream):
-            return True
-        if job.command is _quit:
-            break
-    return False
+def only_prints(lines: Iterable[Sequence[str]]) -> bool:
+    """Whether all lines before any `quit` are pointless without an output. This looks only at the commands'
+    names, because parsing a long script would take seconds."""
+    names = (without_json_option(words)[0] for words in lines)
+    return _NEED_OUTPUT.issuperset(takewhile(lambda name: name not in ("quit", "exit"), names))
 
 
 def begins_transaction(text: str) -> bool:
@@ -294,7 +294,7 @@ async def _history(shell: ShellState, out: Output) -> None:
 @click.argument("number", type=int)
 def redo(number: int) -> Job:
     """Run a line of the history again."""
-    return with_shell(_redo, number).replaced(long_running=True, writes=True)
+    return with_shell(_redo, number).replaced(long_running=True)
 
 
 async def _redo(shell: ShellState, out: Output, number: int) -> int:
@@ -364,7 +364,7 @@ def multi(operations: tuple[str, ...], file: str | None) -> Job:
     other than a read is rejected, `commit` fails.
     """
     if not operations and file is None:
-        return writing(with_shell(_begin))
+        return with_shell(_begin)
     assert multi_command.callback is not None
     job = multi_command.callback(operations=operations, file=file)
     assert isinstance(job, Job)

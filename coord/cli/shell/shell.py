@@ -7,7 +7,7 @@
 - After ``multi``, operations are only collected. Nothing is sent before ``commit``, which fails if a line
   other than a read was rejected.
 - If the output is closed, the shell finishes the current command, unless that is a stream, and runs no other.
-  It fails if the rest of the script may have a write.
+  It fails if the rest of the script may have a write or a verdict.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from coord.cli.shell.commands import (
     OpenTransaction,
     begins_transaction,
     is_read,
-    may_write,
+    only_prints,
     parse,
     without_json_option,
 )
@@ -171,7 +171,7 @@ class Shell:
         if rest is not None and self.transaction is None:
             with suppress(UnclosedQuote):
                 commands = [*self._unrun, *split_lines(rest, semicolons=self.reader.semicolons)]
-                if not may_write(command.words for command in commands):
+                if only_prints(command.words for command in commands):
                     return 0
         return self._failed(FAILED, "the output was closed, so the rest of the script has not run")
 

@@ -22,12 +22,16 @@ from coord.storage.metadata_files import load_owner
 
 async def includes_local_member(servers: str, coord_dir: Path, zoo_cfg: Path | None) -> bool:
     """Whether the connection string names the server of `coord_dir`, by its advertised address, by an address
-    on which it listens, or by its directory. Raises `ConfigError`, `StorageDamaged` and `StorageFailed`."""
+    on which it listens, or by its directory. It is also true if that directory has no member, so that the
+    command reports this instead. Raises `ConfigError`, `StorageDamaged` and `StorageFailed`."""
+    owner = load_owner(coord_dir)
+    if owner is None or owner.member is None:
+        return True
     try:
         hosts = await servers_in(servers)
     except (BadArguments, OSError):
         return False
-    line = _own_line(coord_dir)
+    line = saved_membership_in(coord_dir).members.get(owner.member)
     advertised = line.client_address if line else None
     listening = [] if advertised is None else [advertised]
     if zoo_cfg is not None:
@@ -42,13 +46,6 @@ async def includes_local_member(servers: str, coord_dir: Path, zoo_cfg: Path | N
         if await _is_listening_at(host, listening):
             return True
     return False
-
-
-def _own_line(coord_dir: Path) -> Member | None:
-    owner = load_owner(coord_dir)
-    if owner is None or owner.member is None:
-        return None
-    return saved_membership_in(coord_dir).members.get(owner.member)
 
 
 def _is_directory_of(host: Host, coord_dir: Path) -> bool:

@@ -68,6 +68,8 @@ def test_a_verdict_is_kept_and_another_read_ends_quietly(line, status, ok, unrea
         ("ls /\nquit\ncreate /later", 0, False),
         ("get -w /\nset / changed", 1, True),
         ("leader /free", 1, False),
+        ("ls /\nleader /free", 1, True),
+        ("ls /\nls --help", 0, False),
         ("export /\ncreate /later", 1, True),
         ("ls /\nmulti\ncreate /later\ncommit", 1, True),
         ("ls /\nbackup file", 1, True),
@@ -79,6 +81,18 @@ def test_a_script_fails_if_it_leaves_a_write_undone(script, status, is_unfinishe
     code, errors = unread("shell", input=script, cwd=tmp_path)
     assert (code, NOT_RUN in errors) == (status, is_unfinished)
     assert ok("ls /") == "[free, zookeeper]\n"
+
+
+def test_a_long_script_of_reads_ends_quietly(unread):
+    script = "\n".join(["ls /", *(f"get /{number}" for number in range(100_000))])
+    assert unread("shell", input=script) == (0, "")
+
+
+@pytest.mark.parametrize("line", [["ls", "/", "--server", ""], ["inspect", "--help"]])
+def test_a_warning_that_nobody_reads_does_not_stop_the_command(line, command, closed_pipe):
+    done = subprocess.run([*command, *line], stdout=subprocess.PIPE, stderr=closed_pipe, timeout=WAIT_SECONDS)
+    assert done.returncode == 0
+    assert done.stdout
 
 
 def test_a_watch_event_ends_a_script_that_waits_for_input(unread):

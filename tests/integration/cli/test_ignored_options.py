@@ -68,8 +68,14 @@ def test_leave_refuses_another_server(leave, servers):
     assert not leave(servers, "127.0.0.1:11:21;127.0.0.1:31", "clientPort=31", "clientPortAddress=127.0.0.1")
 
 
-def test_leave_ignores_the_environment_variable(tmp_path, monkeypatch, capsys):
+def test_leave_reports_a_directory_without_a_member(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
+    assert status_of("--server", "127.0.0.1:33", "leave") == 1
+    assert "no server that was started with --join is running" in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("leave")
+def test_leave_ignores_the_environment_variable(monkeypatch, capsys):
     monkeypatch.setenv("COORD_SERVER", "127.0.0.1:33")
     assert status_of("--timeout", "5", "leave") == 1
     assert "no server that was started with --join is running" in capsys.readouterr().err

@@ -50,7 +50,7 @@ READS_STDIN: Final = ("create", "set", "multi", "import", "reconfig")
 _NEED_OUTPUT: Final = frozenset((
     "get", "ls", "stat", "getAcl", "getEphemerals", "getAllChildrenNumber", "listquota", "sync", "whoami",
     "tree", "watch", "config", "version", "addWatch", "removewatches", "printwatches", "addauth", "connect",
-    "close", "history", "help", "?",
+    "close", "history", "help", "?", "top",
 ))
 # fmt: on
 """The commands that write to no server or file, and whose status is no verdict."""
@@ -106,11 +106,19 @@ def is_read(words: Sequence[str]) -> bool:
     return job is not None and not job.writes and (job.needs is not Needs.SHELL or job.command is _history)
 
 
-def only_prints(lines: Iterable[Sequence[str]]) -> bool:
-    """Whether all lines before any `quit` are pointless without an output. This looks only at the commands'
-    names, because parsing a long script would take seconds."""
-    names = (without_json_option(words)[0] for words in lines)
-    return _NEED_OUTPUT.issuperset(takewhile(lambda name: name not in ("quit", "exit"), names))
+def only_prints(lines: Iterable[list[str]]) -> bool:
+    """Whether all lines before any `quit` are pointless without an output. This does not parse the lines,
+    which would take seconds for a long script."""
+    before_quit = takewhile(lambda words: words not in (["quit"], ["exit"]), lines)
+    return all(_needs_output(*without_json_option(words)) for words in before_quit)
+
+
+def _needs_output(name: str, *arguments: str) -> bool:
+    if name == "export":
+        return not any(word.startswith(("-o", "--output")) for word in arguments)
+    if name == "topics":
+        return arguments[:1] in ((), ("list",))
+    return name in _NEED_OUTPUT
 
 
 def begins_transaction(text: str) -> bool:

@@ -167,13 +167,19 @@ class Shell:
     async def _end_without_output(self) -> int:
         """End the shell. The rest of the script does not run, because it may rely on the lost output."""
         self._exiting = True
-        rest = await self.reader.read_rest()
-        if rest is not None and self.transaction is None:
-            with suppress(UnclosedQuote):
-                commands = [*self._unrun, *split_lines(rest, semicolons=self.reader.semicolons)]
-                if only_prints(command.words for command in commands):
-                    return 0
+        self._must_finish = True  # Another watch event must not cancel the check.
+        with trio.CancelScope() as self._scope, suppress(UnclosedQuote):
+            rest = await self.reader.read_rest()
+            if await trio.to_thread.run_sync(self._rest_only_prints, rest, abandon_on_cancel=True):
+                return 0
         return self._failed(FAILED, "the output was closed, so the rest of the script has not run")
+
+    def _rest_only_prints(self, rest: str | None) -> bool:
+        """Runs in a thread, so that a signal can end the shell during a long script."""
+        if rest is None or self.transaction is not None:
+            return False
+        commands = [*self._unrun, *split_lines(rest, semicolons=self.reader.semicolons)]
+        return only_prints(command.words for command in commands)
 
     def _end_of_input(self) -> int:
         if self.transaction is None:

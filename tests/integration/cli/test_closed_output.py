@@ -1,6 +1,7 @@
 """A closed or full output hides no verdict and no unfinished script. See also `test_writing_commands`."""
 
 import os
+import signal
 import subprocess
 import sys
 
@@ -66,6 +67,10 @@ def test_a_verdict_is_kept_and_another_read_ends_quietly(line, status, ok, unrea
     [
         ("ls /\nls -R /\nwatch /", 0, False),
         ("ls /\nquit\ncreate /later", 0, False),
+        ("ls /\nquit -h\ncreate /later", 1, True),
+        ("ls /\nexport /\ntopics list\ntop", 0, False),
+        ("ls /\nexport / -o file", 1, True),
+        ("ls /\ntopics delete orders", 1, True),
         ("get -w /\nset / changed", 1, True),
         ("leader /free", 1, False),
         ("ls /\nleader /free", 1, True),
@@ -86,6 +91,15 @@ def test_a_script_fails_if_it_leaves_a_write_undone(script, status, is_unfinishe
 def test_a_long_script_of_reads_ends_quietly(unread):
     script = "\n".join(["ls /", *(f"get /{number}" for number in range(100_000))])
     assert unread("shell", input=script) == (0, "")
+
+
+def test_a_signal_ends_the_check_of_a_long_script(command, closed_pipe):
+    script = b"ls /\n" * 2_000_000
+    with subprocess.Popen([*command, "shell"], stdin=subprocess.PIPE, stdout=closed_pipe) as shell:
+        shell.stdin.write(script)  # This returns when the shell has read nearly all of it.
+        shell.stdin.close()
+        shell.terminate()
+        assert shell.wait(WAIT_SECONDS) == 128 + signal.SIGTERM
 
 
 @pytest.mark.parametrize("line", [["ls", "/", "--server", ""], ["inspect", "--help"]])

@@ -44,6 +44,10 @@ SLOW_LOOKUP_SECONDS: Final = 0.1
 """If a host's name takes longer to resolve, the hosts after it are tried first."""
 LOOKUP_TIMEOUT_SECONDS: Final = 5.0
 """If no lookup has finished, a round ends after this time."""
+FIRST_ATTEMPT_SECONDS_MAX: Final = 10.0
+"""The longest default limit of an attempt before a server has granted a session timeout."""
+DISTANT_ATTEMPT_SECONDS: Final = 2.0
+"""A short granted timeout does not lower that limit any further, because a distant server needs this long."""
 PREFERRED_SECONDS: Final = 1.0
 """How long the preferred hosts together may delay the others."""
 PREFERRED_SHARE_MAX: Final = 1 / 6
@@ -221,6 +225,14 @@ class HostProvider:
     def has_priority(self, address: Address) -> bool:
         """Whether `address` is being tried ahead of the others. Its server must then have a quorum."""
         return address.host in self._priority.hosts
+
+    @property
+    def attempt_seconds_max(self) -> float:
+        """The longest default limit of an attempt. It follows the granted session timeout, which can be far
+        below the requested one."""
+        if self._session_timeout == inf:
+            return FIRST_ATTEMPT_SECONDS_MAX
+        return max(DISTANT_ATTEMPT_SECONDS, self._session_timeout / 6)
 
     @property
     def preferred_seconds(self) -> float:

@@ -64,6 +64,42 @@ async def test_a_preferred_host_keeps_its_shorter_limit(autojump_clock):
                 assert zk.session.server == near.connect_string
 
 
+@pytest.mark.parametrize(
+    ("granted", "options", "first", "later"),
+    [
+        (36, {"timeout": 300}, 10, 6),
+        (120, {"timeout": 120}, 10, 20),
+        (4, {"timeout": 30}, 5, 2),
+        (4, {"timeout": 9}, 1.5, 1.5),
+        (36, {"timeout": 300, "connect_timeout": 25}, 25, 25),
+    ],
+)
+async def test_the_default_limit_follows_the_granted_timeout(
+    autojump_clock, nursery, granted, options, first, later
+):
+    """The server answers only the second attempt, and closes that connection."""
+    accepted, durations = [], []
+    is_done = trio.Event()
+
+    async def serve(stream):
+        accepted.append(trio.current_time())
+        number = len(accepted)
+        await stream.receive_some()
+        if number == 2:
+            await stream.send_all(pack_frame(ConnectReply(0, granted * 1000, 7, bytes(16), False).encode()))
+            await trio.sleep(0.1)
+            return
+        async for _ in stream:
+            pass
+        durations.append(trio.current_time() - accepted[number - 1])
+        if number > 2:
+            is_done.set()
+
+    async with coord.connect(f"{HOST}:{await listen(nursery, serve)}", **options):
+        await is_done.wait()
+    assert durations[:2] == pytest.approx([first, later], abs=0.01)
+
+
 @pytest.mark.parametrize("pause", [inf, 0.3], ids=["frozen", "byte by byte"])
 async def test_a_server_that_completes_no_step_costs_a_sixth_of_the_timeout(autojump_clock, nursery, pause):
     accepted_at = []

@@ -227,7 +227,7 @@ class Xid(IntEnum):
 
 SHUTDOWN_NOTICE_ERROR: Final = ErrorCode.CONNECTION_LOSS
 """The error code of an unsolicited ping reply with which a coord server announces its shutdown. The server
-has not executed any unanswered request, and never will. Other clients ignore this error code."""
+has not executed any unanswered request, and never will. Other clients do not get this reply."""
 
 
 class Perms(IntEnum):

@@ -339,7 +339,7 @@ class ServerView:
 
 def version_text(coord_version: str, released: str) -> str:
     """Return the version to report. Clients parse the leading ZooKeeper version to choose their features."""
-    return f"3.8.0-coord{coord_version}, built on {released}"
+    return f"3.8.0-coord{coord_version}, built on {released} 00:00 UTC"
 
 
 def _container_limit(groups: Path) -> int | None:

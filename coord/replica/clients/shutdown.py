@@ -1,11 +1,13 @@
 """Ends one client connection during a graceful shutdown. docs/design/consensus.md has the design.
 
-Once all accepted requests are answered, the client gets the *shutdown notice*, which tells it to send its
-other requests to another member. The connection is then closed.
+Once all accepted requests are answered, a coord client gets the *shutdown notice*, which tells it to send its
+other requests to another member. The connection is then closed. Other clients get no notice, because some of
+them treat a reply without a request as a protocol error. A coord client is one that has sent the client
+marker or its name.
 
 While kazoo authenticates, it stops for good if it receives anything but the reply, such as the notice. With
-SASL, it also stops for good if the connection is closed. The notice is therefore *deferred* for a client that
-may be kazoo, until it sends a request other than authentication.
+SASL, it also stops for good if the connection is closed. The end of a connection is therefore *deferred*
+until its client is identified: by the marker, or by a request other than authentication or setWatches.
 """
 
 from __future__ import annotations
@@ -14,6 +16,8 @@ from typing import Protocol
 
 from coord.errors import ProtocolError
 from coord.replica.clients.authentication import AuthenticatingClient, Authenticator
+from coord.replica.clients.long_reads import SETS_WATCHES
+from coord.wire.client_names import read_announcement
 from coord.wire.frames import REPLY_HEADER_BYTES, FrameBuffer, pack_reply_header
 from coord.wire.jute import Reader, pack_buffer
 from coord.wire.records import SHUTDOWN_NOTICE_ERROR, Op, RequestHeader, Xid
@@ -30,35 +34,38 @@ class DrainingClient(AuthenticatingClient, Protocol):
 class ShutdownNotice:
     """The notice for one connection. Like `Authenticator`, it stores no reference to that connection."""
 
-    __slots__ = ("_is_safe", "is_deferred", "is_sent")
+    __slots__ = ("_is_coord", "is_deferred", "is_sent")
 
     def __init__(self) -> None:
-        self._is_safe = False
+        self._is_coord: bool | None = None  # None until the client is identified
         self.is_deferred = False
         """Whether the notice has had to wait. The connection then keeps reading during the shutdown."""
         self.is_sent = False
-        """Whether the notice has entered the outbox. The transport then discards further input."""
+        """Whether the last frame has entered the outbox. The transport then discards further input."""
 
-    def allow(self) -> None:
-        """Record that the client is coord's, or has sent a request other than authentication."""
-        self._is_safe = True
+    def identify(self, *, is_coord: bool) -> None:
+        """Record what the handshake or the first request has shown about the client."""
+        self._is_coord = self._is_coord or is_coord
 
     def try_send(self, client: DrainingClient, frames: FrameBuffer) -> bool:
-        """Send the notice and close the connection, or else defer the notice and return False. The client's
-        pipeline must be empty. `frames` has the requests that the connection has not accepted."""
-        if not (self._is_safe or _serve_authentication(client, frames)):
+        """Close the connection, with the notice for a coord client, or else defer that and return False. The
+        client's pipeline must be empty. `frames` has the requests that the connection has not accepted."""
+        if self._is_coord is None:
+            self._is_coord = _serve_authentication(client, frames)
+        if self._is_coord is None:
             self.is_deferred = True
             return False
         self.is_sent = True
-        zxid = client.context.machine.zxid
-        client.send(pack_reply_header(REPLY_HEADER_BYTES, Xid.PING, zxid, SHUTDOWN_NOTICE_ERROR))
+        if self._is_coord:
+            zxid = client.context.machine.zxid
+            client.send(pack_reply_header(REPLY_HEADER_BYTES, Xid.PING, zxid, SHUTDOWN_NOTICE_ERROR))
         client.close("")
         return True
 
 
-def _serve_authentication(client: DrainingClient, frames: FrameBuffer) -> bool:
-    """Answer the authentication requests in `frames`, even without a leader. Return True at the first other
-    request, which is discarded."""
+def _serve_authentication(client: DrainingClient, frames: FrameBuffer) -> bool | None:
+    """Answer the authentication requests in `frames`, even without a leader, and discard setWatches. Discard
+    the first other request, and return whether it announces a name. Return None if there is none yet."""
     context, auth = client.context, client.auth
     try:
         while (frame := frames.take()) is not None:  # closing the connection empties `frames`
@@ -68,12 +75,14 @@ def _serve_authentication(client: DrainingClient, frames: FrameBuffer) -> bool:
             if header.op == Op.AUTH:
                 if auth.receive_packet(client, header.xid, body):
                     auth.answer_packet(client, header.xid, body, context.now_ms)
+            elif header.op in SETS_WATCHES:
+                continue
             elif header.op != Op.SASL:
-                return True
+                return header.op == Op.EXISTS and bool(read_announcement(body))
             elif context.begin_sasl is not None:
                 auth.answer_sasl(client, header.xid, body)
             else:  # without SASL, ZooKeeper answers with no token
                 client.reply(header.xid, Op.SASL, 0, 0, pack_buffer(None), context.now_ms)
     except ProtocolError as error:
         client.close(f"the client violated the protocol: {error}")
-    return False
+    return None

@@ -195,7 +195,7 @@ def test_sync_whoami_version_and_addauth_print_their_results(ok: Coord, server: 
     assert who[2].startswith("digest: ann")
     assert re.fullmatch(r"coord \d+\.\d+\.\d+\S*\n", ok("--version"))
     assert re.fullmatch(
-        re.escape(ok("--version")) + rf"{server}: 3\.8\.0-coord\d+\.\d+\.\d+\S*, built on [\d-]+\n",
+        re.escape(ok("--version")) + rf"{server}: 3\.8\.0-coord\d+\.\d+\.\d+\S*, built on [\d-]+ 00:00 UTC\n",
         ok("version"),
     )
     assert ok("getEphemerals") == "[]\n"

@@ -15,7 +15,7 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -23,6 +23,7 @@ import pytest
 from coord.internal.child_python import child_environment
 from coord.server.disk.code_version import code_hash
 from coord.server.network.client_sockets import ACCEPT_RETRY_SECONDS
+from coord.wire.client_names import pack_announcement
 from coord.wire.frames import pack_frame
 from coord.wire.records import SHUTDOWN_NOTICE_ERROR, ChildrenReply, CreateRequest, Op, Xid
 from tests.support.rawclient import OPEN, Closed, RawClient
@@ -105,10 +106,14 @@ def test_sighup_ends_it_cleanly_unless_it_is_ignored(server: ServerProcess) -> N
         assert "shutting down on SIGTERM" in server.tail()
 
 
-def test_sigterm_answers_the_requests_that_were_read_and_says_goodbye(server: ServerProcess) -> None:
+@pytest.mark.parametrize("is_coord", [True, False])
+def test_sigterm_answers_the_requests_that_were_read(server: ServerProcess, is_coord: bool) -> None:
     """The first part of a pipeline is done and answered; the rest was never read."""
     count = 30_000
     with server, RawClient.open(server.port) as zk:
+        if is_coord:
+            zk.send_bytes(pack_frame(struct.pack(">ii", 1, Op.EXISTS), pack_announcement(b"host:1")))
+            assert zk.receive().xid == 1
         assert zk.create("/log").err == 0
         body = CreateRequest("/log/", b"", [*OPEN], 2).encode()
         frames = b"".join(pack_frame(struct.pack(">ii", xid, Op.CREATE), body) for xid in range(count))
@@ -117,12 +122,13 @@ def test_sigterm_answers_the_requests_that_were_read_and_says_goodbye(server: Se
             answered = 0
             reply = zk.receive()
             os.kill(server.pid, signal.SIGTERM)
-            while reply.xid != Xid.PING:
-                assert (reply.xid, reply.err) == (answered, 0)
-                answered += 1
-                reply = zk.receive()
+            with suppress(Closed):
+                while reply.xid != Xid.PING:
+                    assert (reply.xid, reply.err) == (answered, 0)
+                    answered += 1
+                    reply = zk.receive()
             sending.result()
-        assert reply.err == SHUTDOWN_NOTICE_ERROR
+        assert reply.err == (SHUTDOWN_NOTICE_ERROR if is_coord else 0)
         assert zk.expect_end() == b""
         zk.close()
         assert 0 < answered < count, "the end comes too early, or too late, to be seen"

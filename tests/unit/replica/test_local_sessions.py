@@ -353,6 +353,8 @@ def test_a_write_behind_a_sync_is_done_by_a_member_that_ends() -> None:
     talker = FakeClient(voter)
     talker.send_connect()
     assert is_local(talker.connect_reply().session_id)
+    talker.announce(b"talker")
+    talker.receive()
     talker.send(Op.SYNC, PathRequest("/"))
     talker.send(Op.SET_DATA, SET_ROOT)
     voter.run_iteration()

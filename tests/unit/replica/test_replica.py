@@ -452,8 +452,10 @@ def test_reads_behind_a_write_cannot_ask_for_minutes_of_work(op: Op, path: str) 
 def test_requests_after_the_shutdown_notice_are_not_served() -> None:
     member = Member()
     ann = member.open_client()
+    ann.announce(b"ann")
+    ann.receive()
     look = pack_frame(b"\0\0\0\7\0\0\0\3" + PathWatchRequest("/", False).encode())
-    ann.send(Op.CREATE, create("/a"))
+    first = ann.send(Op.CREATE, create("/a"))
     ann.connection.receive(look * PIPELINE_REQUESTS_MAX)
     assert ann.connection.stalled
     member.replica.clients.drain()
@@ -462,7 +464,7 @@ def test_requests_after_the_shutdown_notice_are_not_served() -> None:
     member.propose()
     member.persist()
     *answers, (goodbye, _) = ann.receive()
-    assert [header.xid for header, _ in answers] == [1] + [7] * (PIPELINE_REQUESTS_MAX - 1)
+    assert [header.xid for header, _ in answers] == [first] + [7] * (PIPELINE_REQUESTS_MAX - 1)
     assert (goodbye.xid, goodbye.err) == (Xid.PING, SHUTDOWN_NOTICE_ERROR)
 
 

@@ -1,4 +1,4 @@
-"""A stopping member sends its shutdown notice to every client that can take it, and to no other."""
+"""A stopping member sends its shutdown notice to coord's clients, and to no others."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from tests.unit.replica.member import FakeClient, Member
 NOTICE = (Xid.PING, SHUTDOWN_NOTICE_ERROR)
 AUTHENTICATED = (Xid.AUTH, 0)
 WRITE = SetDataRequest("/", b"new", -1)
+NO_WATCHES = SetWatchesRequest(0, [], [], [])
 
 
 def connect(member, *session):
@@ -51,7 +52,7 @@ def test_a_client_that_is_connecting_gets_the_reply_to_each_of_its_credentials()
         authenticate(client)
         assert replies(client) == [AUTHENTICATED]
     client.send(Op.PING, xid=Xid.PING)
-    assert replies(client) == [NOTICE]
+    assert replies(client) == []
     assert client.transport.is_closed
 
 
@@ -67,7 +68,7 @@ def test_a_shutdown_between_two_authentication_requests_interrupts_neither():
 
 
 @pytest.mark.parametrize("has_quorum", [True, False])
-def test_a_resumed_client_without_a_name_is_told_to_resend_its_first_write(has_quorum):
+def test_a_resumed_client_is_told_to_resend_its_first_write(has_quorum):
     member = Member()
     _, session = connect(member)
     client, resumed = connect(member, session.session_id, session.password)
@@ -77,6 +78,8 @@ def test_a_resumed_client_without_a_name_is_told_to_resend_its_first_write(has_q
     zxid = member.replica.context.machine.zxid
     member.replica.clients.drain()
     authenticate(client)
+    client.send(Op.SET_WATCHES, NO_WATCHES)
+    client.announce(b"host:1")
     client.send(Op.SET_DATA, WRITE)
     member.run_iteration()
     assert replies(client) == [AUTHENTICATED, NOTICE]
@@ -90,18 +93,40 @@ def test_a_client_with_the_marker_gets_the_notice_at_once():
     assert replies(client) == [NOTICE]
 
 
-@pytest.mark.parametrize(
-    ("op", "request_body"),
-    [(Op.PING, None), (Op.SET_DATA, WRITE), (Op.SET_WATCHES, SetWatchesRequest(0, [], [], []))],
-)
-def test_a_client_that_has_sent_another_request_gets_the_notice_at_once(op, request_body):
+def test_a_client_with_the_marker_needs_no_name():
+    member = Member()
+    client, _ = connect(member, 0, CLIENT_MARKER)
+    xid = client.send(Op.SET_DATA, WRITE)
+    member.replica.clients.drain()
+    member.run_iteration()
+    assert replies(client) == [(xid, 0), NOTICE]
+
+
+@pytest.mark.parametrize("is_named_first", [True, False])
+def test_a_client_that_has_restored_its_watches_gets_the_notice_after_its_name(is_named_first):
     member = Member()
     client = member.open_client()
-    client.send(op, request_body)
+    client.send(Op.SET_WATCHES, NO_WATCHES)
+    if is_named_first:
+        client.announce(b"host:1")
     member.run_iteration()
     client.receive()
     member.replica.clients.drain()
+    if not is_named_first:
+        assert replies(client) == []
+        client.announce(b"host:1")
     assert replies(client) == [NOTICE]
+
+
+@pytest.mark.parametrize(("op", "request_body"), [(Op.PING, None), (Op.SET_DATA, WRITE)])
+def test_another_client_gets_its_remaining_replies_and_nothing_else(op, request_body):
+    member = Member()
+    client = member.open_client()
+    xid = client.send(op, request_body, Xid.PING if op is Op.PING else None)
+    member.replica.clients.drain()
+    member.run_iteration()
+    assert replies(client) == [(xid, 0)]
+    assert client.transport.is_closed
 
 
 def test_refused_credentials_end_the_connection_without_a_notice():

@@ -41,7 +41,8 @@ def who_am_i(directory: Path, jaas: str, *properties: str) -> str:
 
 def test_zkcli_authenticates_with_a_password(tmp_path: Path) -> None:
     client = f'Client {{ {DIGEST} username="bob" password="bob secret"; }};'
-    said = who_am_i(tmp_path, f'Server {{ {DIGEST} user_bob="bob secret"; }}; {client}')
+    jaas = f'Server {{ {DIGEST} user_bob="bob secret"; }}; {client}'
+    said = who_am_i(tmp_path, jaas, "-Dzookeeper.fips-mode=false")
     assert "sasl: bob\n" in said
 
 

@@ -72,16 +72,19 @@ class InitialEntries:
         self._new_secret = new_secret
         self._proposed: tuple[Op, bytes] | None = None
         self._is_new_ensemble = False  # this leader, or standalone server, found no password key
+        self._is_founding = False  # the same, until the log has all initial entries
 
     def begin_role(self) -> None:
         """Forget the old role's proposal. If it was not committed, it must be proposed again."""
         self._proposed = None
         self._is_new_ensemble = False
+        self._is_founding = False
 
     def ensure_logged(self) -> bool:
         """Return True if the log has all initial entries. Otherwise propose the next one."""
         if not self._machine.secret:
             self._is_new_ensemble = True
+            self._is_founding = True
             self._propose(Op.SET_SECRET, self._new_secret)
         elif self._may_follow_rollback():
             self._propose(Op.NOOP, b"")
@@ -90,8 +93,9 @@ class InitialEntries:
         elif self._is_new_ensemble and self._members.may_bootstrap():  # absent members do not matter
             self._is_new_ensemble = False
             self._submitted.add_reconfig(INITIAL_CONFIG)
-        else:  # wait until the member list is neither queued nor the last, uncommitted entry
-            return self._submitted.next_reconfig is None and not self._peer.configurations.is_joint
+        elif self._submitted.next_reconfig is None and not self._peer.configurations.is_joint:
+            self._is_founding = False  # The member list is neither queued nor the last, uncommitted entry.
+            return True
         return False
 
     def _may_follow_rollback(self) -> bool:
@@ -140,7 +144,8 @@ class InitialEntries:
             (ZOOKEEPER_PASSWORDS, config.zookeeper_passwords),
             (X509_AND_SASL, config.enabled_schemes),
         ):
-            if level < needed and is_wanted and self._members.all_support(needed):
+            is_urgent = self._is_founding and needed == X509_AND_SASL  # The first clients need their ACLs.
+            if level < needed and is_wanted and self._members.all_support(needed, ignore_absent=is_urgent):
                 return needed
         if level < QUOTAS_ENFORCED and (config.is_ensemble or self._is_new_ensemble or config.enforce_quota):
             return QUOTAS_ENFORCED if self._members.all_support(QUOTAS_ENFORCED) else FIRST

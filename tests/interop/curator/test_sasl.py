@@ -21,7 +21,8 @@ Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="b
 async def test_a_lock_shared_by_users_of_one_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = tmp_path / "jaas.conf"
     file.write_text(JAAS)
-    monkeypatch.setenv("JAVA_TOOL_OPTIONS", f"-Djava.security.auth.login.config={file}")
+    options = f"-Djava.security.auth.login.config={file} -Dzookeeper.fips-mode=false"
+    monkeypatch.setenv("JAVA_TOOL_OPTIONS", options)
     config = {"java.security.auth.login.config": str(file), "sessionRequireClientSASLAuth": "true"}
     with (
         ServerProcess(tmp_path / "server", config, flavour=Flavour.COORD) as server,

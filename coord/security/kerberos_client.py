@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Final
+from contextlib import suppress
+from typing import Any, Final
 
 from coord.security.kerberos import NO_LAYER, import_gssapi, reason_of
 from coord.security.sasl_settings import SaslFailed
 
 _PREAUTH_FAILED: Final = 0x96C73A18  # KRB5KDC_ERR_PREAUTH_FAILED
+_TICKET_EXPIRED: Final = 0x96C73A20  # KRB5KRB_AP_ERR_TKT_EXPIRED
 _MAJOR_STATUS: Final = re.compile(r"^Major .* Minor \([1-9]\d*\): ")
 """The generic start of an error's text, if a specific reason follows it."""
 
@@ -21,15 +23,53 @@ class KeyRefused(SaslFailed):
     """The KDC has refused the key in the client's keytab."""
 
 
+class TicketExpired(SaslFailed):
+    """The cached ticket has expired. If the library has tried the client keytab, it hides why that failed."""
+
+
+def cached_credentials() -> Any:
+    """Return the credentials in the cache, or None unless they are valid. They lack the client keytab, with
+    which the library would wait for the KDC as soon as half of their lifetime has passed."""
+    gssapi = import_gssapi()
+    try:
+        credentials = _acquire({"client_keytab": "MEMORY:coord-empty"})
+        return credentials if credentials.lifetime else None
+    except (gssapi.exceptions.GSSError, NotImplementedError):
+        return None
+
+
+def check_keytab(empty_cache: str) -> None:
+    """Raise `KeyRefused` if the KDC refuses the client keytab. The library reports that only for a login to
+    an empty cache. This can block on the KDC and on DNS."""
+    gssapi = import_gssapi()
+    try:
+        _acquire({"ccache": empty_cache})
+    except NotImplementedError:
+        return
+    except gssapi.exceptions.GSSError as error:
+        if error.min_code == _PREAUTH_FAILED:
+            raise KeyRefused(_details_of(error)) from None
+
+
+def _acquire(store: dict[str, str]) -> Any:
+    """Raises `NotImplementedError` if the library lacks credential stores, as that of macOS does."""
+    gssapi = import_gssapi()
+    return gssapi.Credentials(usage="initiate", mechs=[gssapi.MechType.kerberos], store=store)
+
+
+def _details_of(error: Exception) -> str:
+    return _MAJOR_STATUS.sub("", reason_of(error))
+
+
 class KerberosClient:
     """One exchange with `host`. `service` is a name such as ``zookeeper``, or the server's whole principal,
     in which ``_HOST`` stands for `host`.
 
-    The constructor gets the ticket, from the credential cache or with the client keytab. It can block on the
-    KDC and on DNS, and raises `SaslFailed`. `step` never blocks.
+    The constructor gets the ticket with `credentials`, or else from the credential cache or with the client
+    keytab. It can block on the KDC and on DNS, and raises `SaslFailed`. `step` never blocks.
     """
 
-    def __init__(self, host: str, service: str) -> None:
+    def __init__(self, host: str, service: str, credentials: Any = None) -> None:
         self.user = ""
         gssapi = import_gssapi()
         self._error = gssapi.exceptions.GSSError
@@ -44,13 +84,17 @@ class KerberosClient:
         flags = [gssapi.RequirementFlag.mutual_authentication, gssapi.RequirementFlag.integrity]
         try:
             self._context = gssapi.SecurityContext(
-                name=gssapi.Name(server, kind), usage="initiate", mech=gssapi.MechType.kerberos, flags=flags
+                name=gssapi.Name(server, kind),
+                creds=credentials,
+                usage="initiate",
+                mech=gssapi.MechType.kerberos,
+                flags=flags,
             )
             self._ticket: bytes = self._context.step()
         except self._error as error:
-            details = _MAJOR_STATUS.sub("", reason_of(error))
-            failure = KeyRefused if error.min_code == _PREAUTH_FAILED else SaslFailed
-            raise failure(f"no Kerberos ticket for {server}: {details}") from None
+            failures = {_PREAUTH_FAILED: KeyRefused, _TICKET_EXPIRED: TicketExpired}
+            failure = failures.get(error.min_code, SaslFailed)
+            raise failure(f"no Kerberos ticket for {server}: {_details_of(error)}") from None
 
     def step(self, token: bytes) -> bytes | None:
         """Return the next token, or None once the server has accepted the client. Raises `SaslFailed`."""
@@ -79,4 +123,5 @@ class KerberosClient:
         return bytes(self._context.wrap(NO_LAYER, False).message)
 
     def _finish(self, _token: bytes) -> None:
-        self.user = bytes(self._context.initiator_name).decode(errors="replace")
+        with suppress(self._error):  # the ticket may have just expired, which does not undo the login
+            self.user = bytes(self._context.initiator_name).decode(errors="replace")

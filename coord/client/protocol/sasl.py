@@ -6,13 +6,14 @@ does not count as open until the exchange has succeeded, so no request is sent u
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from struct import Struct
-from typing import Any
+from typing import Any, NoReturn
 
 from coord.client.protocol.calls import Call
 from coord.client.protocol.session import Session
-from coord.errors import ErrorCode
+from coord.errors import ConnectionLost, ErrorCode
 from coord.security.digest_md5 import DigestClient
 from coord.security.sasl_mechanisms import new_nonce
 from coord.security.sasl_settings import SaslFailed, SaslMechanism
@@ -24,7 +25,10 @@ from coord.wire.records import (
     Op,
     ReplyHeader,
     decode_connect_reply,
+    in_hex,
 )
+
+logger = logging.getLogger("coord.client")
 
 _REQUEST_HEADER = Struct(">ii")
 
@@ -88,6 +92,20 @@ class SaslSession(Session):
         if self._login is not None:
             self._finish(self._login)
             self._login = None
+
+
+class KerberosSession(SaslSession):
+    """After the first login, a refused ticket ends only the session, because a server's keytab or clock may
+    be wrong for a moment. The session must end, or the next attempts would keep its lost locks alive."""
+
+    def _fail_auth(self, why: str) -> NoReturn:
+        is_first_login = self._login is not None
+        if is_first_login or self.is_moving or self.connected:  # an open connection has passed Kerberos
+            super()._fail_auth(why)
+        if self.id != 0:
+            logger.warning("the Kerberos login has failed, which ends session %s: %s", in_hex(self.id), why)
+            self._expire()
+        raise ConnectionLost(why)
 
 
 def digest_session(user: str, password: str, login: Call, timeout: float, **arguments: Any) -> SaslSession:

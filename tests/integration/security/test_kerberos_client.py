@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -12,14 +13,17 @@ import trio
 import coord
 from coord.client.connection import mover, tickets
 from coord.client.connection.connector import Connector
+from coord.console import endpoints
+from coord.console.app import open_console
 from coord.security.kerberos import KerberosAcceptor
 from coord.security.kerberos_client import KerberosClient
 from coord.security.sasl_settings import KerberosSettings, SaslFailed, SaslSettings
 from coord.testing import embedded_ensemble, embedded_server
-from recipes import Lock
+from recipes import Lock, LockLost
 from tests.support.kerberos_realm import BOB, REALM, SERVER, kadmin, kerberos_realm
 from tests.support.tools import require_module
 from tests.support.waiting import time_limit, until
+from tests.unit.console.http_client import browser
 
 pytestmark = pytest.mark.kerberos
 
@@ -43,6 +47,11 @@ def sasl(kdc, tmp_path):
 async def server(sasl):
     async with embedded_server(sasl=sasl) as running:
         yield running
+
+
+@pytest.fixture(params=["FILE", "MEMORY"])
+def cache(request, kdc, tmp_path, monkeypatch):
+    monkeypatch.setenv("KRB5CCNAME", f"{request.param}:{tmp_path}/tickets")
 
 
 @pytest.fixture
@@ -90,8 +99,10 @@ def without_credentials(directory):
 @contextmanager
 def suspended(process):
     process.send_signal(signal.SIGSTOP)
-    yield
-    process.send_signal(signal.SIGCONT)
+    try:
+        yield
+    finally:
+        process.send_signal(signal.SIGCONT)
 
 
 def failed_logins(directory):
@@ -101,6 +112,33 @@ def failed_logins(directory):
 def make_keytab_stale():
     kadmin("modprinc", "+requires_preauth", BOB)
     kadmin("cpw", "-randkey", BOB)
+
+
+def limit_tickets(seconds):
+    """Let the next tickets last for `seconds`."""
+    kadmin("modprinc", "-maxlife", f"{seconds} seconds", BOB)
+
+
+async def outlive_ticket():
+    """Cache a ticket, and wait until it has expired. Later tickets last as usual."""
+    limit_tickets(2)
+    KerberosClient("localhost", SERVER)
+    expires_by = time.time() + 3
+    limit_tickets(3600)
+    await until(lambda: time.time() > expires_by)
+
+
+def rotate_server_key(directory):
+    """Replace the server's key, and return its new keytab, which the server does not have yet."""
+    kadmin("ktadd", "-k", str(directory / "new"), SERVER)
+    (directory / "tickets").unlink()
+    return directory / "new"
+
+
+async def reconnect_with_lock(server, zk):
+    async with Lock(zk, "/lock"):
+        server.drop_connections()
+        await trio.sleep_forever()
 
 
 # -- logging in ---------------------------------------------------------------------------------------
@@ -128,7 +166,7 @@ async def test_many_clients_start_at_once(server):
     assert users == [BOB] * 30
 
 
-async def test_a_refusal_by_the_server_is_final(server):
+async def test_a_refused_first_login_is_final(server):
     kadmin("cpw", "-randkey", SERVER)
     with pytest.raises(coord.AuthFailed):
         async with connect(server):
@@ -181,6 +219,76 @@ async def test_other_clients_import_nothing_for_kerberos():
     assert not modules & {"gssapi", tickets.__name__, KerberosClient.__module__}
 
 
+# -- a refused ticket ---------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "options", [{"required": True}, {"allow_failed_clients": True}, {"allow_failed_clients": False}]
+)
+async def test_a_later_refusal_ends_only_the_session(sasl, tmp_path, caplog, options):
+    settings = SaslSettings(kerberos=sasl.kerberos, **options)
+    async with embedded_server(sasl=settings) as server, connect(server) as zk:
+        first_session = zk.session.id
+        keytab = rotate_server_key(tmp_path)
+        with pytest.raises(LockLost), time_limit("the lock is lost"):
+            await reconnect_with_lock(server, zk)
+        assert zk.session.state.value is coord.SessionState.EXPIRED
+        assert "the Kerberos login has failed" in caplog.text
+        await until(lambda: "refused" in zk.session.outage)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(zk.create, "/waiting")
+            await until(lambda: "still trying" in caplog.text)
+            keytab.replace(tmp_path / "server")
+        assert await user_of(zk) == BOB
+        assert zk.session.id != first_session
+
+
+async def test_threads_and_asyncio_outlive_a_refusal(server, tmp_path):
+    program = f"""
+import asyncio, coord.aio, coord.blocking
+async def main():
+    async with coord.aio.connect({server.connect_string!r}, auth={AUTH}) as zk:
+        with coord.blocking.connect({server.connect_string!r}, auth={AUTH}) as other:
+            open({str(tmp_path / "ready")!r}, "w").close()
+            while not all("refused" in client.session.outage for client in (zk, other)):
+                await asyncio.sleep(0.01)
+            open({str(tmp_path / "refused")!r}, "w").close()
+            print(await zk.who_am_i(), other.who_am_i())
+asyncio.run(main())
+"""
+
+    async def refuse_for_a_while():
+        await until((tmp_path / "ready").exists)
+        keytab = rotate_server_key(tmp_path)
+        server.drop_connections()
+        await until((tmp_path / "refused").exists)
+        keytab.replace(tmp_path / "server")
+
+    with time_limit("both clients are logged in again"):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(refuse_for_a_while)
+            assert (await run_python("-c", program)).count(BOB) == 2
+
+
+async def test_other_refused_credentials_stay_final(server):
+    async with connect(server) as zk:
+        with pytest.raises(coord.AuthFailed):
+            await zk.add_auth("unknown", "secret")
+        assert zk.session.state.value is coord.SessionState.AUTH_FAILED
+
+
+async def test_a_ticket_may_expire_during_the_handshake(sasl):
+    limit_tickets(2)
+    client = KerberosClient("localhost", SERVER)
+    expires_by = time.time() + 3
+    exchange = KerberosAcceptor(sasl.kerberos).exchange()
+    await until(lambda: time.time() > expires_by)
+    token = b""
+    while (response := client.step(token)) is not None:
+        token = exchange.step(response) or b""
+    assert exchange.user == BOB
+
+
 # -- without a ticket ---------------------------------------------------------------------------------
 
 
@@ -208,6 +316,28 @@ async def test_a_silent_kdc_fails_only_the_attempts(server, kdc, tmp_path):
             server.drop_connections()
             await until(lambda: "no Kerberos ticket in time" in zk.session.outage)
         assert await user_of(zk) == BOB
+
+
+async def test_a_valid_ticket_needs_no_kdc(kdc, cache):
+    limit_tickets(25)  # with a keytab, the library would renew such a ticket at each use
+    login = tickets.Tickets(SERVER)
+    await login.prepare("localhost")
+    with suspended(kdc), trio.fail_after(10):
+        await login.prepare("localhost")
+
+
+async def test_the_keytab_renews_an_expired_ticket(server, cache):
+    await outlive_ticket()
+    async with connect(server, start_timeout=30) as zk:
+        assert await user_of(zk) == BOB
+
+
+async def test_the_console_shows_why_a_ticket_is_missing(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(endpoints, "REQUEST_TIMEOUT_SECONDS", 2)
+    async with open_console(server.connect_string, auth=tuple(AUTH)) as app, browser(app) as page:
+        with without_credentials(tmp_path):
+            answer = await page.get("api/children?path=/")
+        assert "no Kerberos ticket for" in answer.json()["error"]["message"]
 
 
 async def test_a_silent_kdc_costs_one_thread(kdc):
@@ -283,6 +413,32 @@ async def test_a_refusal_starts_the_pause_even_if_it_arrives_late(kdc, tmp_path,
         with pytest.raises(coord.ConnectionLost, match="replace the client keytab"):
             await login.prepare(host)
     assert failed_logins(tmp_path) == 1
+
+
+async def test_an_expired_ticket_does_not_prevent_the_pause(cache, tmp_path, monkeypatch):
+    monkeypatch.setattr(tickets, "REFUSAL_SECONDS_FIRST", 600)
+    await outlive_ticket()
+    make_keytab_stale()
+    login = tickets.Tickets(SERVER)
+    for _ in range(5):
+        with pytest.raises(coord.ConnectionLost, match=r"expired.*replace the client keytab"):
+            await login.prepare("localhost")
+    assert failed_logins(tmp_path) <= 2
+
+
+@pytest.mark.parametrize("has_stale_keytab", [False, True])
+async def test_kinit_takes_effect_at_once(tmp_path, monkeypatch, has_stale_keytab):
+    monkeypatch.setattr(tickets, "REFUSAL_SECONDS_FIRST", 600)
+    await outlive_ticket()
+    make_keytab_stale()
+    if not has_stale_keytab:
+        (tmp_path / "bob").unlink()
+    login = tickets.Tickets(SERVER)
+    with pytest.raises(coord.ConnectionLost, match="expired"):
+        await login.prepare("localhost")
+    kadmin("ktadd", "-k", str(tmp_path / "new"), BOB)
+    await trio.run_process(["kinit", "-kt", tmp_path / "new", BOB])
+    await login.prepare("localhost")
 
 
 async def test_a_new_keytab_is_used_after_the_pause(server, tmp_path, monkeypatch):

@@ -49,6 +49,12 @@ class ClientPool:
         self._nursery: trio.Nursery | None = None
         self._running = trio.Event()
 
+    @property
+    def outage(self) -> str:
+        """Why a shared client has no connection, such as a missing Kerberos ticket, or "" if all have one."""
+        clients = (shared.client for shared in self._open.values() if shared.client is not None)
+        return next((client.session.outage for client in clients if client.session.outage), "")
+
     async def run(self) -> None:
         """Keep the clients connected, until cancelled."""
         async with trio.open_nursery() as self._nursery:
@@ -89,7 +95,8 @@ class ClientPool:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._close_when_unused, credentials, shared, nursery.cancel_scope)
             try:
-                async with self._connect(credentials) as shared.client:
+                shared.client = self._connect(credentials)
+                async with shared.client:
                     shared.ready.set()
                     await trio.sleep_forever()
             except CoordError as error:

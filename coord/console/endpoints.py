@@ -122,7 +122,7 @@ class Console:
             async with self.clients.use(self.credentials_of(request)) as zk:
                 return await handler(zk, request.query_params)
 
-        return json_endpoint(handle)
+        return json_endpoint(handle, clients=self.clients)
 
     async def parse_write_request(self, request: Request) -> dict[str, Any]:
         """Return the request's JSON body. Raises `ApiError` if the console is not writable."""
@@ -143,7 +143,7 @@ class Console:
             async with self.clients.use(self.credentials_of(request)) as zk:
                 return await handler(zk, fields)
 
-        return json_endpoint(handle, timeout_message=WRITE_TIMEOUT_MESSAGE)
+        return json_endpoint(handle, timeout_message=WRITE_TIMEOUT_MESSAGE, clients=self.clients)
 
     def stream_endpoint(self, handler: StreamHandler) -> Endpoint:
         """Return an endpoint that streams the objects that `handler` emits, one per line."""
@@ -193,17 +193,20 @@ class Console:
 
 
 def json_endpoint(
-    handle: Callable[[Request], Awaitable[dict[str, Any]]], timeout_message: str = UNREACHABLE_MESSAGE
+    handle: Callable[[Request], Awaitable[dict[str, Any]]],
+    timeout_message: str = UNREACHABLE_MESSAGE,
+    clients: ClientPool | None = None,
 ) -> Endpoint:
     """Return an endpoint that responds with the result of `handle`, or with its error, as JSON. After a
-    timeout, the error has the text `timeout_message`."""
+    timeout, the error has the text `timeout_message`, and says why `clients` have no connection."""
 
     async def respond(request: Request) -> Response:
         try:
             with trio.fail_after(REQUEST_TIMEOUT_SECONDS):
                 return JSONResponse(await handle(request), headers=NO_STORE)
         except trio.TooSlowError:
-            return ApiError(504, "no_answer", timeout_message).response()
+            reason = f" ({clients.outage})" if clients is not None and clients.outage else ""
+            return ApiError(504, "no_answer", timeout_message + reason).response()
         except Exception as error:
             api_error = to_api_error(error)
             if api_error is None:

@@ -38,6 +38,7 @@ from coord.console.znodes import stat_json
 
 PAUSE_SECONDS: Final = 0.2
 """The minimum interval between two reports for one znode."""
+OUTAGE_POLL_SECONDS: Final = 1.0
 
 Notify = Callable[[Stat | None], Awaitable[None]]
 
@@ -182,6 +183,7 @@ class LiveUpdates:
         token = secrets.token_urlsafe(16)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_send_heartbeats, emit)
+            nursery.start_soon(self._emit_outage_reasons, emit)
             nursery.start_soon(self._emit_member_samples, emit)  # needs neither a session nor a quorum
             async with self._console.clients.use(credentials) as zk:
                 stream = self._streams[token] = PageWatches(zk, nursery, emit)
@@ -197,6 +199,14 @@ class LiveUpdates:
                                 nursery.start_soon(self._console.members.discover, zk)
                 finally:
                     del self._streams[token]
+
+    async def _emit_outage_reasons(self, emit: Emit) -> None:
+        reported = ""
+        while True:
+            if (reason := self._console.clients.outage) != reported:
+                reported = reason
+                await emit({"reason": [reason]})
+            await trio.sleep(OUTAGE_POLL_SECONDS)
 
     async def _emit_member_samples(self, emit: Emit) -> None:
         async with aclosing(self._console.members.samples()) as samples:

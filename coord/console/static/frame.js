@@ -22,13 +22,20 @@ export function showConnection(info) {
 /** Shows a banner and dims the views during an outage. */
 export function showOutages() {
     const banner = document.getElementById("outage");
+    const reason = element("span", {});
+    live.addEventListener("reason", ({ detail: [text] }) => {
+        reason.textContent = text && ` No connection to ${text}.`;
+    });
     live.addEventListener("outage", ({ detail: { text, isConsole } }) => {
         banner.textContent = `Not live (${text}). The data below may be out of date. Retrying automatically.`;
+        if (isConsole) reason.textContent = "";
+        banner.append(reason);
         banner.hidden = false;
         document.body.dataset.outage = isConsole ? "console" : "ensemble";
     });
     live.addEventListener("recovered", () => {
         banner.hidden = true;
+        reason.textContent = "";
         delete document.body.dataset.outage;
     });
 }

@@ -6,6 +6,7 @@
 // - "members": a sample of all servers.
 // - "state" {text, kind}: the state of the connection.
 // - "outage" {text, isConsole}: the views may be stale. `isConsole` is true if the event stream itself is down.
+// - "reason" [text]: why the console has no connection to the ensemble, or "".
 // - "recovered": the outage is over.
 // - "user" [name]: the logged-in user, or null.
 
@@ -98,7 +99,7 @@ class LiveUpdates extends EventTarget {
             this.#sentPaths = "";
             this.#send();
         }
-        for (const kind of ["znode", "members", "user"])
+        for (const kind of ["znode", "members", "user", "reason"])
             if (message[kind]) this.#emit(kind, message[kind]);
     }
 

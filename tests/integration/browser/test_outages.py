@@ -47,6 +47,7 @@ def test_a_page_that_is_opened_during_an_outage(page: Any, server: Any) -> None:
         page.get_by_role("link", name="Tree").click()
         expect(page.locator(".notice-bad")).to_be_visible()
         expect(page.locator("#outage")).to_be_visible()
+        expect(page.locator("#outage")).to_contain_text(f"No connection to {server.connect_string}")
         server.start()
         expect(row(page, "/zookeeper")).to_be_visible()
         expect(page.locator("#outage")).to_be_hidden()

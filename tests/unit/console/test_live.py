@@ -77,6 +77,16 @@ async def test_a_page_receives_the_connection_state(server: EmbeddedServer, app:
         assert (await next_of(news, "state"))["kind"] == "good"
 
 
+async def test_a_page_receives_the_reason_for_an_outage(server: EmbeddedServer, app: Starlette) -> None:
+    await server.stop()
+    async with events_of(app) as news:
+        with trio.fail_after(60):
+            (reason,) = await next_of(news, "reason")
+            assert server.connect_string in reason
+            await server.start()
+            assert await next_of(news, "reason") == [""]
+
+
 @pytest.mark.parametrize("follower", [watch_stat, watch_stat_with_one_shot_watches])
 async def test_watching_reports_the_final_state(zk: coord.Client, follower: Any) -> None:
     """This also holds for the one-shot watches of servers before ZooKeeper 3.6."""

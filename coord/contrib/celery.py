@@ -35,7 +35,7 @@ from celery.utils.time import maybe_make_aware
 from kombu.exceptions import EncodeError, OperationalError, SerializerNotInstalled
 from kombu.utils.url import maybe_sanitize_url
 
-from coord import ConfigError, CoordError
+from coord import AuthFailed, ConfigError, CoordError
 from coord.blocking import Client, Contender, Election, LeadershipLost, TooSlowError, connect, fail_after
 from coord.contrib.beat_term import SKEW_SECONDS_MAX, BeatTerm, ClockSkewError, Message
 from coord.contrib.beat_times import crontab_of, due_times, due_times_after_change, now_of, skip_repeated_hour
@@ -80,7 +80,9 @@ class Scheduler(beat.Scheduler):
         self.info  # noqa: B018  raises an error if the configuration lacks something
 
     def tick(self, *args: Any, **kwargs: Any) -> float:
-        """Send one message if it is due, and return the seconds until the next tick. A standby waits here."""
+        """Send one message if it is due, and return the seconds until the next tick. A standby waits here.
+
+        Raises `AuthFailed`, which ends the beat, because the refused credentials would never work."""
         try:
             self.producer  # noqa: B018  connects, because a beat without a broker must not lead
             if self._term is None and not self._campaign():
@@ -100,6 +102,8 @@ class Scheduler(beat.Scheduler):
             delay: float = super().tick(*args, **kwargs)
             retry_at = min((message.retry_at for message in self._unsent.values()), default=math.inf)
             return max(0.0, min(delay, retry_at - time.monotonic()))
+        except AuthFailed:
+            raise
         except (CoordError, TooSlowError, ClockSkewError, BrokerUnreachable, OperationalError) as error:
             if isinstance(error, ClockSkewError):
                 self._stepped_down_at = time.monotonic()

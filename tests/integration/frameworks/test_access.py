@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord import ACL, CREATOR_ACL, Id, Perms, TlsSettings, blocking
+from coord import ACL, CREATOR_ACL, AuthFailed, Id, Perms, TlsSettings, blocking
 from coord.client.environment import ACCESS_VARIABLES
 from coord.wire.digest_ids import digest_id
 from tests.integration.frameworks.torch_stand_in import load_torchrun
@@ -80,6 +80,21 @@ def test_celery(hosts, options):
     scheduler = Scheduler(app)
     try:
         wait_until(scheduler.tick)
+    finally:
+        scheduler.close()
+
+
+def test_celery_beat_ends_if_its_credentials_are_refused(secure):
+    from celery import Celery
+
+    from coord.contrib.celery import Scheduler
+
+    app = Celery("shop", broker="memory://", set_as_current=False)
+    app.conf.update(coord_server=secure.plain_hosts, coord_options={"auth": [("unknown", "secret")]})
+    scheduler = Scheduler(app)
+    try:
+        with pytest.raises(AuthFailed):
+            scheduler.tick()
     finally:
         scheduler.close()
 

@@ -45,7 +45,7 @@ SLOW_LOOKUP_SECONDS: Final = 0.1
 LOOKUP_TIMEOUT_SECONDS: Final = 5.0
 """If no lookup has finished, a round ends after this time."""
 FIRST_ATTEMPT_SECONDS_MAX: Final = 10.0
-"""The longest default limit of an attempt before a server has granted a session timeout."""
+"""The longest default limit of an attempt while there is no session to save."""
 DISTANT_ATTEMPT_SECONDS: Final = 2.0
 """A short granted timeout does not lower that limit any further, because a distant server needs this long."""
 PREFERRED_SECONDS: Final = 1.0
@@ -112,6 +112,7 @@ class HostProvider:
         self._has_connected = False
         self._short_connections = 0  # consecutive ones
         self._session_timeout = inf
+        self._expires_by = -inf  # when the session has expired, unless the client has reconnected
 
     async def next(self, nursery: trio.Nursery, *, probe: Probe | None = None) -> Address | None:
         """Return the next address to try, or None at the end of a failed round. The call after that waits for
@@ -125,6 +126,7 @@ class HostProvider:
         if self._connected_at is not None:
             duration = trio.current_time() - self._connected_at
             self._connected_at = None
+            self._expires_by = trio.current_time() + self._session_timeout
             self.demote_last_host()
             await trio.sleep(self._pause_after_connection(duration))
         while (address := self._pop_address(has_session)) is None:
@@ -229,10 +231,12 @@ class HostProvider:
     @property
     def attempt_seconds_max(self) -> float:
         """The longest default limit of an attempt. It follows the granted session timeout, which can be far
-        below the requested one."""
+        below the requested one. After that timeout, a link that sufficed at first must suffice again."""
         if self._session_timeout == inf:
             return FIRST_ATTEMPT_SECONDS_MAX
-        return max(DISTANT_ATTEMPT_SECONDS, self._session_timeout / 6)
+        is_urgent = trio.current_time() < self._expires_by
+        seconds = DISTANT_ATTEMPT_SECONDS if is_urgent else FIRST_ATTEMPT_SECONDS_MAX
+        return max(seconds, self._session_timeout / 6)
 
     @property
     def preferred_seconds(self) -> float:

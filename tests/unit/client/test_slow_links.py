@@ -100,6 +100,25 @@ async def test_the_default_limit_follows_the_granted_timeout(
     assert durations[:2] == pytest.approx([first, later], abs=0.01)
 
 
+async def test_a_link_that_sufficed_at_first_suffices_again(autojump_clock, nursery):
+    connections = []
+    is_connected_again = trio.Event()
+
+    async def serve(stream):
+        await stream.receive_some()
+        with trio.move_on_after(2.5):
+            await stream.receive_some()
+            return  # The client has given up.
+        await stream.send_all(CONNECTED)
+        connections.append(stream)
+        if len(connections) == 2:
+            is_connected_again.set()
+
+    async with coord.connect(f"{HOST}:{await listen(nursery, serve)}", timeout=30):
+        with trio.fail_after(20):
+            await is_connected_again.wait()
+
+
 @pytest.mark.parametrize("pause", [inf, 0.3], ids=["frozen", "byte by byte"])
 async def test_a_server_that_completes_no_step_costs_a_sixth_of_the_timeout(autojump_clock, nursery, pause):
     accepted_at = []

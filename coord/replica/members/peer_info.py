@@ -128,8 +128,10 @@ def check_compatible(ours: PeerInfo, theirs: PeerInfo) -> None:
             f"the peer belongs to ensemble {theirs.ensemble}, but this member belongs to {ours.ensemble}"
         )
     if theirs.feature_level_max < ours.feature_level:
-        older = f"the peer runs an older version, which supports feature level {theirs.feature_level_max}"
-        raise PeerRejected(f"{older}; this ensemble requires {ours.feature_level}")
+        raise PeerRejected(
+            "the peer runs an older version or has a low maxFeatureLevel, and supports feature level "
+            f"{theirs.feature_level_max}; this ensemble requires {ours.feature_level}"
+        )
     if theirs.feature_level > FEATURE_LEVEL_MAX:
         raise PeerRejected(
             f"the peer's ensemble is at feature level {theirs.feature_level}; this version of coord "

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from copy import copy
 from dataclasses import dataclass, field
 from itertools import takewhile
-from typing import Concatenate, Final, ParamSpec, Protocol
+from typing import Concatenate, Final, ParamSpec, Protocol, cast
 
 import click
 from click.shell_completion import CompletionItem
@@ -59,6 +59,8 @@ _NEED_OUTPUT: Final = frozenset((
 COMMANDS: Final = SectionedGroup(
     commands={name: command for name, command in cli.all_commands().items() if name not in NOT_IN_SHELL}
 )
+
+_OTHER_TOPIC_COMMANDS: Final = cast("click.Group", COMMANDS.commands["topics"]).commands.keys() - {"list"}
 
 TRANSACTION_COMMANDS: Final = SectionedGroup()
 """The commands between `multi` and `commit`. Their jobs are collected, not run."""
@@ -117,7 +119,7 @@ def _needs_output(name: str, *arguments: str) -> bool:
     if name == "export":
         return not any(word.startswith(("-o", "--output")) for word in arguments)
     if name == "topics":
-        return arguments[:1] in ((), ("list",))
+        return _OTHER_TOPIC_COMMANDS.isdisjoint(arguments)
     return name in _NEED_OUTPUT
 
 

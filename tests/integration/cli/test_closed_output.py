@@ -68,7 +68,7 @@ def test_a_verdict_is_kept_and_another_read_ends_quietly(line, status, ok, unrea
         ("ls /\nls -R /\nwatch /", 0, False),
         ("ls /\nquit\ncreate /later", 0, False),
         ("ls /\nquit -h\ncreate /later", 1, True),
-        ("ls /\nexport /\ntopics list\ntop", 0, False),
+        ("ls /\nexport /\ntopics list\ntopics --chroot /kafka\ntop", 0, False),
         ("ls /\nexport / -o file", 1, True),
         ("ls /\ntopics delete orders", 1, True),
         ("get -w /\nset / changed", 1, True),

@@ -51,6 +51,14 @@ def check_keytab(empty_cache: str) -> None:
             raise KeyRefused(_details_of(error)) from None
 
 
+def replace_tickets(empty_cache: str) -> None:
+    """Log in to an empty cache with the client keytab. If that succeeds, replace the default cache's tickets
+    with the result. This can block on the KDC and on DNS."""
+    gssapi = import_gssapi()
+    with suppress(gssapi.exceptions.GSSError, NotImplementedError):
+        _acquire({"ccache": empty_cache}).store(usage="initiate", overwrite=True)
+
+
 def _acquire(store: dict[str, str]) -> Any:
     """Raises `NotImplementedError` if the library lacks credential stores, as that of macOS does."""
     gssapi = import_gssapi()

@@ -98,10 +98,15 @@ class KerberosSession(SaslSession):
     """After the first login, a refused ticket ends only the session, because a server's keytab or clock may
     be wrong for a moment. The session must end, or the next attempts would keep its lost locks alive."""
 
+    def __init__(self, on_refusal: Callable[[], None], *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._on_refusal = on_refusal
+
     def _fail_auth(self, why: str) -> NoReturn:
         is_first_login = self._login is not None
         if is_first_login or self.is_moving or self.connected:  # an open connection has passed Kerberos
             super()._fail_auth(why)
+        self._on_refusal()
         if self.id != 0:
             logger.warning("the Kerberos login has failed, which ends session %s: %s", in_hex(self.id), why)
             self._expire()

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager
+from math import inf
 
 import pytest
 import trio
@@ -16,7 +17,7 @@ from coord.client.connection.connector import Connector
 from coord.console import endpoints
 from coord.console.app import open_console
 from coord.security.kerberos import KerberosAcceptor
-from coord.security.kerberos_client import KerberosClient
+from coord.security.kerberos_client import KerberosClient, cached_credentials
 from coord.security.sasl_settings import KerberosSettings, SaslFailed, SaslSettings
 from coord.testing import embedded_ensemble, embedded_server
 from recipes import Lock, LockLost
@@ -270,6 +271,17 @@ asyncio.run(main())
             assert (await run_python("-c", program)).count(BOB) == 2
 
 
+async def test_a_refused_ticket_in_a_memory_cache_is_replaced(server, tmp_path, monkeypatch):
+    monkeypatch.setenv("KRB5CCNAME", f"MEMORY:{tmp_path}")
+    async with connect(server) as zk:
+        kadmin("ktadd", "-k", str(tmp_path / "new"), SERVER)
+        (tmp_path / "new").replace(tmp_path / "server")
+        with pytest.raises(LockLost), time_limit("the lock is lost"):
+            await reconnect_with_lock(server, zk)
+        with time_limit("the client is logged in again"):
+            assert await user_of(zk) == BOB
+
+
 async def test_other_refused_credentials_stay_final(server):
     async with connect(server) as zk:
         with pytest.raises(coord.AuthFailed):
@@ -324,6 +336,16 @@ async def test_a_valid_ticket_needs_no_kdc(kdc, cache):
     await login.prepare("localhost")
     with suspended(kdc), trio.fail_after(10):
         await login.prepare("localhost")
+
+
+async def test_the_keytab_renews_a_ticket_before_it_expires(cache, monkeypatch):
+    monkeypatch.setattr(tickets, "SLOW_KDC_SECONDS", inf)
+    limit_tickets(25)
+    login = tickets.Tickets(SERVER)
+    await login.prepare("localhost")
+    limit_tickets(3600)
+    await login.prepare("localhost")
+    assert cached_credentials().lifetime > 25
 
 
 async def test_the_keytab_renews_an_expired_ticket(server, cache):

@@ -15,6 +15,7 @@ from coord.security.sasl_settings import SaslFailed
 
 _PREAUTH_FAILED: Final = 0x96C73A18  # KRB5KDC_ERR_PREAUTH_FAILED
 _TICKET_EXPIRED: Final = 0x96C73A20  # KRB5KRB_AP_ERR_TKT_EXPIRED
+_WITHOUT_KEYTAB: Final = {"client_keytab": "MEMORY:coord-empty"}
 _MAJOR_STATUS: Final = re.compile(r"^Major .* Minor \([1-9]\d*\): ")
 """The generic start of an error's text, if a specific reason follows it."""
 
@@ -32,7 +33,7 @@ def cached_credentials() -> Any:
     which the library would wait for the KDC as soon as half of their lifetime has passed."""
     gssapi = import_gssapi()
     try:
-        credentials = _acquire({"client_keytab": "MEMORY:coord-empty"})
+        credentials = _acquire(_WITHOUT_KEYTAB)
         return credentials if credentials.lifetime else None
     except (gssapi.exceptions.GSSError, NotImplementedError):
         return None
@@ -52,17 +53,18 @@ def check_keytab(empty_cache: str) -> None:
 
 
 def replace_tickets(empty_cache: str) -> None:
-    """Log in to an empty cache with the client keytab. If that succeeds, replace the default cache's tickets
-    with the result. This can block on the KDC and on DNS."""
+    """Log in to an empty cache with the client keytab, as the default cache's user. If that succeeds, replace
+    the default cache's tickets with the result. This can block on the KDC and on DNS."""
     gssapi = import_gssapi()
     with suppress(gssapi.exceptions.GSSError, NotImplementedError):
-        _acquire({"ccache": empty_cache}).store(usage="initiate", overwrite=True)
+        user = _acquire(_WITHOUT_KEYTAB).name
+        _acquire({"ccache": empty_cache}, user).store(usage="initiate", overwrite=True)
 
 
-def _acquire(store: dict[str, str]) -> Any:
+def _acquire(store: dict[str, str], user: Any = None) -> Any:
     """Raises `NotImplementedError` if the library lacks credential stores, as that of macOS does."""
     gssapi = import_gssapi()
-    return gssapi.Credentials(usage="initiate", mechs=[gssapi.MechType.kerberos], store=store)
+    return gssapi.Credentials(name=user, usage="initiate", mechs=[gssapi.MechType.kerberos], store=store)
 
 
 def _details_of(error: Exception) -> str:

@@ -16,7 +16,7 @@ from coord.client.connection import mover, tickets
 from coord.client.connection.connector import Connector
 from coord.console import endpoints
 from coord.console.app import open_console
-from coord.security.kerberos import KerberosAcceptor
+from coord.security.kerberos import KerberosAcceptor, import_gssapi
 from coord.security.kerberos_client import KerberosClient, cached_credentials
 from coord.security.sasl_settings import KerberosSettings, SaslFailed, SaslSettings
 from coord.testing import embedded_ensemble, embedded_server
@@ -271,15 +271,21 @@ asyncio.run(main())
             assert (await run_python("-c", program)).count(BOB) == 2
 
 
-async def test_a_refused_ticket_in_a_memory_cache_is_replaced(server, tmp_path, monkeypatch):
+@pytest.mark.parametrize("user", [BOB, f"second@{REALM}"])
+async def test_a_refused_ticket_in_a_memory_cache_is_replaced(server, tmp_path, monkeypatch, user):
     monkeypatch.setenv("KRB5CCNAME", f"MEMORY:{tmp_path}")
+    kadmin("addprinc", "-randkey", f"second@{REALM}")
+    kadmin("ktadd", "-k", str(tmp_path / "bob"), f"second@{REALM}")
+    gssapi = import_gssapi()
+    name = gssapi.Name(user, gssapi.NameType.kerberos_principal)
+    assert gssapi.Credentials(name=name, usage="initiate").lifetime
     async with connect(server) as zk:
         kadmin("ktadd", "-k", str(tmp_path / "new"), SERVER)
         (tmp_path / "new").replace(tmp_path / "server")
         with pytest.raises(LockLost), time_limit("the lock is lost"):
             await reconnect_with_lock(server, zk)
         with time_limit("the client is logged in again"):
-            assert await user_of(zk) == BOB
+            assert await user_of(zk) == user
 
 
 async def test_other_refused_credentials_stay_final(server):
@@ -346,6 +352,14 @@ async def test_the_keytab_renews_a_ticket_before_it_expires(cache, monkeypatch):
     limit_tickets(3600)
     await login.prepare("localhost")
     assert cached_credentials().lifetime > 25
+
+
+async def test_a_first_login_waits_for_its_renewal(kdc):
+    limit_tickets(25)
+    await tickets.Tickets(SERVER).prepare("localhost")
+    with suspended(kdc), trio.move_on_after(5 * tickets.SLOW_KDC_SECONDS) as waiting:
+        await tickets.Tickets(SERVER).prepare("localhost")
+    assert waiting.cancelled_caught
 
 
 async def test_the_keytab_renews_an_expired_ticket(server, cache):

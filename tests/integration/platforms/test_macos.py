@@ -237,7 +237,7 @@ def test_files_and_their_names_are_flushed_from_the_drives_cache(tmp_path: Path)
         replace_durably(directory / "on_smb", [b"2"])
     """
     flushed = run(program, tmp_path).split()
-    assert flushed == [str((tmp_path / name).stat().st_ino) for name in ("epochs", ".", "backup")]
+    assert flushed == [str((tmp_path / name).stat().st_ino) for name in ("epochs", ".", "backup", ".")]
     assert (tmp_path / "on_smb").read_bytes() == b"2"
 
 

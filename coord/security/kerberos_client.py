@@ -35,7 +35,7 @@ def cached_credentials() -> Any:
     try:
         credentials = _acquire(_WITHOUT_KEYTAB)
         return credentials if credentials.lifetime else None
-    except (gssapi.exceptions.GSSError, NotImplementedError):
+    except (gssapi.exceptions.GSSError, NotImplementedError):  # The library of macOS lacks credential stores.
         return None
 
 
@@ -45,7 +45,7 @@ def check_keytab(empty_cache: str) -> None:
     gssapi = import_gssapi()
     try:
         _acquire({"ccache": empty_cache})
-    except NotImplementedError:
+    except NotImplementedError:  # Without credential stores, as on macOS, the keytab cannot be checked.
         return
     except gssapi.exceptions.GSSError as error:
         if error.min_code == _PREAUTH_FAILED:
@@ -56,13 +56,16 @@ def replace_tickets(empty_cache: str) -> None:
     """Log in to an empty cache with the client keytab, as the default cache's user. If that succeeds, replace
     the default cache's tickets with the result. This can block on the KDC and on DNS."""
     gssapi = import_gssapi()
-    with suppress(gssapi.exceptions.GSSError, NotImplementedError):
+    with suppress(gssapi.exceptions.GSSError, NotImplementedError):  # On macOS, the tickets stay as they are.
         user = _acquire(_WITHOUT_KEYTAB).name
         _acquire({"ccache": empty_cache}, user).store(usage="initiate", overwrite=True)
 
 
 def _acquire(store: dict[str, str], user: Any = None) -> Any:
-    """Raises `NotImplementedError` if the library lacks credential stores, as that of macOS does."""
+    """Return a client's credentials from `store`, which names a cache or a keytab.
+
+    python-gssapi raises `NotImplementedError` if the system's library lacks credential stores, as on macOS.
+    """
     gssapi = import_gssapi()
     return gssapi.Credentials(name=user, usage="initiate", mechs=[gssapi.MechType.kerberos], store=store)
 

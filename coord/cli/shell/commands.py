@@ -47,7 +47,7 @@ NOT_IN_SHELL: Final = (*PROGRAMS, "bench", "shell", "completion")
 READS_STDIN: Final = ("create", "set", "multi", "import", "reconfig")
 
 # fmt: off
-_NEED_OUTPUT: Final = frozenset((
+_PRINT_ONLY_COMMANDS: Final = frozenset((
     "get", "ls", "stat", "getAcl", "getEphemerals", "getAllChildrenNumber", "listquota", "sync", "whoami",
     "tree", "watch", "config", "version", "addWatch", "removewatches", "printwatches", "addauth", "connect",
     "close", "history", "help", "?", "top",
@@ -61,6 +61,7 @@ COMMANDS: Final = SectionedGroup(
 )
 
 _OTHER_TOPIC_COMMANDS: Final = cast("click.Group", COMMANDS.commands["topics"]).commands.keys() - {"list"}
+"""The subcommands of `topics` that write or give a verdict."""
 
 TRANSACTION_COMMANDS: Final = SectionedGroup()
 """The commands between `multi` and `commit`. Their jobs are collected, not run."""
@@ -109,18 +110,18 @@ def is_read(words: Sequence[str]) -> bool:
 
 
 def only_prints(lines: Iterable[list[str]]) -> bool:
-    """Whether all lines before any `quit` are pointless without an output. This does not parse the lines,
+    """Whether all lines before any `quit` only print, and give no verdict. This does not parse the lines,
     which would take seconds for a long script."""
     before_quit = takewhile(lambda words: words not in (["quit"], ["exit"]), lines)
-    return all(_needs_output(*without_json_option(words)) for words in before_quit)
+    return all(_is_print_only(*without_json_option(words)) for words in before_quit)
 
 
-def _needs_output(name: str, *arguments: str) -> bool:
+def _is_print_only(name: str, *arguments: str) -> bool:
     if name == "export":
         return not any(word.startswith(("-o", "--output")) for word in arguments)
     if name == "topics":
         return _OTHER_TOPIC_COMMANDS.isdisjoint(arguments)
-    return name in _NEED_OUTPUT
+    return name in _PRINT_ONLY_COMMANDS
 
 
 def begins_transaction(text: str) -> bool:

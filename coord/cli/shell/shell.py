@@ -206,7 +206,7 @@ class Shell:
         """Run `text` again, and put it in the history in place of the `redo` line. Raises `BadArguments` if
         it is itself a `redo`."""
         words = split_lines(text, semicolons=self.reader.semicolons)[0].words
-        if words[words[0] == "--json" :][:1] == ["redo"]:  # the slice skips a leading --json
+        if without_json_option(words)[0] == "redo":
             raise BadArguments("cannot redo a line that is itself a redo", operation="redo")
         self.history[-1] = text
         return await self._run_command(words)

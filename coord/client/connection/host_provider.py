@@ -231,11 +231,12 @@ class HostProvider:
     @property
     def attempt_seconds_max(self) -> float:
         """The longest default limit of an attempt. It follows the granted session timeout, which can be far
-        below the requested one. After that timeout, a link that sufficed at first must suffice again."""
+        below the requested one. Once the session has expired, the client gets as much time as for its
+        first connection, so that a slow link does not keep it disconnected."""
         if self._session_timeout == inf:
             return FIRST_ATTEMPT_SECONDS_MAX
-        is_urgent = trio.current_time() < self._expires_by
-        seconds = DISTANT_ATTEMPT_SECONDS if is_urgent else FIRST_ATTEMPT_SECONDS_MAX
+        may_save_session = trio.current_time() < self._expires_by
+        seconds = DISTANT_ATTEMPT_SECONDS if may_save_session else FIRST_ATTEMPT_SECONDS_MAX
         return max(seconds, self._session_timeout / 6)
 
     @property

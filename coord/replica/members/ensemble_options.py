@@ -72,7 +72,7 @@ class InitialEntries:
         self._new_secret = new_secret
         self._proposed: tuple[Op, bytes] | None = None
         self._is_new_ensemble = False  # this leader, or standalone server, found no password key
-        self._is_founding = False  # the same, until the log has all initial entries
+        self._is_founding = False  # this leader found no password key, and does not serve yet
 
     def begin_role(self) -> None:
         """Forget the old role's proposal. If it was not committed, it must be proposed again."""
@@ -94,7 +94,8 @@ class InitialEntries:
             self._is_new_ensemble = False
             self._submitted.add_reconfig(INITIAL_CONFIG)
         elif self._submitted.next_reconfig is None and not self._peer.configurations.is_joint:
-            self._is_founding = False  # The member list is neither queued nor the last, uncommitted entry.
+            # The member list is neither queued nor the last, uncommitted entry.
+            self._is_founding = False
             return True
         return False
 

@@ -30,6 +30,7 @@ Running the user's code:
 Znodes and their data:
 
 - `kept_node` has `KeptNode`, an ephemeral znode that is recreated whenever it disappears.
+- `restore_failure` ends the waits for a `KeptNode` that cannot recreate its znode.
 - `container_parent` creates a recipe's parent znode, and `open_path` warns if its ACL is open.
 - `names` validates paths and names, and `json_data` reads and writes JSON.
 - `participants` reads the members of a double barrier, also for `coord.tools`.

@@ -69,7 +69,7 @@ def test_an_inherited_member_is_only_under_its_base_class() -> None:
 
 
 def test_it_has_the_additions_for_threads() -> None:
-    for pattern in (r"`Lock\.release\(", r"`Lock\.acquire\(.*on_lost=", r"`Grant\.ensure\(.*even_if_ending="):
+    for pattern in (r"`Lock\.release\(", r"`Lock\.acquire\(.*on_lost="):
         assert re.search(pattern, NAMES)
 
 

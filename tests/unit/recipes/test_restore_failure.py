@@ -131,3 +131,18 @@ async def test_the_waits_return_when_the_znode_is_restored(zk, autojump_clock):
             began = trio.current_time()
             assert await node.present.wait_value(True, held_for=2)
             assert trio.current_time() - began >= 2
+
+
+async def test_a_pending_update_outside_the_block_gets_the_error(zk, autojump_clock):
+    async def keep(task_status):
+        with pytest.raises(NoAuth):  # noqa: PT012  the block raises the error
+            async with EphemeralNode(zk, "/a/b").keep() as node:
+                task_status.started(node)
+                await trio.sleep_forever()
+
+    with time_limit("the update ends"):
+        async with trio.open_nursery() as nursery:
+            node = await nursery.start(keep)
+            await prevent_restoration(zk, node.path)
+            with pytest.raises(NoAuth):
+                await node.update(b"new")

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from coord.errors import BadArguments
-from coord.internal.values import Duration, seconds_of
+from coord.internal.values import Duration, check_flag, checked_seconds, optional_seconds
 from coord.limits import TTL_MS_MAX
 from coord.wire.paths import is_valid, validation_error
 from coord.wire.records import (
@@ -39,8 +39,12 @@ _LONG_BOUND: Final = 2**63  # zxids are signed 64-bit integers
 
 def check_path(path: str, operation: str, *, sequential: bool = False) -> None:
     """Raise `BadArguments` if the path is not valid. With `sequential`, it may end in a slash."""
-    checked = path + "0" if sequential else path  # the server appends a number
-    if not is_valid(checked):
+    try:
+        checked = path + "0" if sequential else path  # the server appends a number
+        is_accepted = is_valid(checked)
+    except TypeError:
+        raise TypeError(f"{operation}: path must be a string, got {path!r}: pass one such as '/a'") from None
+    if not is_accepted:
         raise BadArguments(f"invalid path: {validation_error(checked)}", path=path, operation=operation)
 
 
@@ -142,19 +146,27 @@ def create_request(
     acl = list((default_acl or OPEN_ACL) if options.acl is None else options.acl)
     check_acl(acl, path, "create")
     server_path = chroot.to_server_path(path)
-    if (ttl := seconds_of(options.ttl)) is not None:
+    if options.ttl is not None:
         mode = CreateMode.PERSISTENT_WITH_TTL + options.sequential  # the sequential mode is one higher
-        return Op.CREATE_TTL, CreateTTLRequest(server_path, data, acl, mode, round(ttl * 1000))
+        return Op.CREATE_TTL, CreateTTLRequest(server_path, data, acl, mode, _ttl_ms(options.ttl))
     if options.container:
         return Op.CREATE_CONTAINER, CreateRequest(server_path, data, acl, CreateMode.CONTAINER)
     flags = CreateMode.EPHEMERAL * options.ephemeral + CreateMode.PERSISTENT_SEQUENTIAL * options.sequential
     return (Op.CREATE2 if with_stat else Op.CREATE), CreateRequest(server_path, data, acl, flags)
 
 
+def _ttl_ms(ttl: Duration) -> int:
+    try:
+        return round(checked_seconds(ttl, "ttl") * 1000)
+    except (OverflowError, ValueError) as error:
+        raise type(error)(f"ttl must be a finite number of seconds, or None for no ttl, got {ttl}") from None
+
+
 def _check_options(path: str, options: CreateOptions) -> None:
     if options.ttl is None and not options.container:
         return
-    ttl = seconds_of(options.ttl)
+    check_flag(options.container, "container")
+    ttl = optional_seconds(options.ttl, "ttl")
     rules = (
         (
             options.container and (options.ephemeral or options.sequential),
@@ -165,7 +177,7 @@ def _check_options(path: str, options: CreateOptions) -> None:
             "only a persistent znode can have a ttl",
         ),
         (
-            ttl is not None and not 0 < round(ttl * 1000) <= TTL_MS_MAX,
+            ttl is not None and not 0 < _ttl_ms(ttl) <= TTL_MS_MAX,
             f"ttl must be from 0.001 to {TTL_MS_MAX // 1000} seconds, got {ttl}",
         ),
     )

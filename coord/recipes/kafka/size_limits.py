@@ -20,8 +20,8 @@ RECORD_BYTES_MAX: Final = 64 * 1024 * 1024
 
 def topic_too_large(partitions: int) -> str:
     return (
-        f"Kafka's format stores a topic in one znode, and {partitions:,} partitions do not fit: divide them "
-        "among several topics"
+        f"Kafka's format stores a topic in one znode, and {int(partitions):,} partitions do not fit: divide "
+        "them among several topics"
     )
 
 

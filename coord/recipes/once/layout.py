@@ -32,7 +32,6 @@ RECORD_NAME_MAX: Final = 1000
 """How many characters of a turn's name are stored in its record."""
 
 HOUR_MS: Final = 3_600_000
-SECONDS_MAX: Final = 100 * 365 * 24 * 3600
 _BUCKET_FORMAT: Final = "%Y-%m-%dT%HZ"
 _UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _LAST_HOUR: Final = (datetime.max.replace(tzinfo=UTC) - _UNIX_EPOCH) // timedelta(hours=1)

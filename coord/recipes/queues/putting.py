@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from coord import ACL, Client, NoAuth, NodeExists, NoNode, Transaction
 from coord.internal.retry import Retry
-from coord.internal.values import Duration, bytes_of, seconds_of
+from coord.internal.values import Duration, bytes_of, checked_seconds
 from coord.recipes.base.fence import CollectedWrites, check_can_add, until_lost
 from coord.recipes.errors import OutcomeUnknown
 from coord.recipes.queues.delays import DELAY_MAX, delayed_prefix
@@ -84,7 +84,7 @@ class Producer:
         self._add(transaction, batch, prefix)
 
     def _batch(self, items: Iterable[bytes | str], priority: int | None, delay: Duration) -> _Batch:
-        seconds = seconds_of(delay)
+        seconds = checked_seconds(delay, "delay")
         if not 0 <= seconds <= DELAY_MAX:
             raise ValueError(
                 f"delay must be from 0 to {DELAY_MAX:g} seconds, got {seconds} (queue {self.path})"

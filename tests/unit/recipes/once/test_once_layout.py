@@ -10,9 +10,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from coord.internal.values import SECONDS_MAX
 from coord.recipes.once.layout import (
     HOUR_MS,
-    SECONDS_MAX,
     SUMMARY_NAME_BYTES_MAX,
     SUMMARY_NAMES_MAX,
     JobSummary,

@@ -12,8 +12,9 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from coord import ACL, Client, NoAuth, NodeExists, NoNode, Transaction
+from coord.client.protocol.requests import as_bytes
 from coord.internal.retry import Retry
-from coord.internal.values import Duration, bytes_of, checked_seconds
+from coord.internal.values import Duration, checked_seconds
 from coord.recipes.base.fence import CollectedWrites, check_can_add, until_lost
 from coord.recipes.errors import OutcomeUnknown
 from coord.recipes.queues.delays import DELAY_MAX, delayed_prefix
@@ -90,7 +91,12 @@ class Producer:
                 f"delay must be from 0 to {DELAY_MAX:g} seconds, got {seconds} (queue {self.path})"
             )
         rank = self.layout.prefix(priority)
-        return _Batch([self.layout.pack(bytes_of(data)) for data in items], rank, seconds)
+        return _Batch([self._entry_of(data) for data in items], rank, seconds)
+
+    def _entry_of(self, data: bytes | str) -> bytes:
+        if not isinstance(data, bytes | None):  # kazoo's layout can store None
+            data = as_bytes(data, self.path, "put")
+        return self.layout.pack(data)
 
     async def _prepare(self, batch: _Batch) -> str:
         """Return the prefix once the parents exist, because we cannot repeat the caller's transaction."""

@@ -7,7 +7,7 @@ import pytest
 from apscheduler.schedulers.background import BackgroundScheduler
 from celery import Celery
 
-from coord import BadArguments, TlsSettings
+from coord import CREATOR_ACL, BadArguments, NoAuth, TlsSettings, blocking
 from coord.contrib.apscheduler import OnceExecutor
 from coord.contrib.celery import Scheduler
 from coord.contrib.starlette import lifespan
@@ -74,8 +74,19 @@ def test_both_clients_of_a_lifespan_get_the_credentials_of_an_iterator(hosts):
 
 @pytest.mark.parametrize(("options", "error"), MISTAKES)
 def test_a_beat_does_not_start(hosts, options, error):
-    with pytest.raises(error):
-        beat(hosts, coord_options=options)
+    with pytest.raises(ValueError if error is BadArguments else error):
+        beat(hosts, coord_options=options).tick()
+
+
+def test_a_beat_uses_options_that_are_set_after_its_creation(hosts):
+    scheduler = beat(hosts, coord_options={"timeout": 0})
+    scheduler.app.conf.coord_options = {"auth": [("digest", "user:password")], "default_acl": CREATOR_ACL}
+    try:
+        scheduler.tick()
+    finally:
+        scheduler.close()
+    with blocking.connect(hosts) as anonymous, pytest.raises(NoAuth):
+        anonymous.children("/celery/shop")
 
 
 def test_a_beat_does_not_start_with_a_relative_path(hosts):

@@ -37,8 +37,9 @@ async def share_beside(zk, name, *, ephemeral, sticky=False):
 
 
 @pytest.mark.parametrize(("name", "sticky"), [("README", False), ("sticky-notes", True)])
-async def test_a_persistent_znode_gets_no_items(zk, autojump_clock, name, sticky):
+async def test_a_persistent_znode_gets_no_items(zk, autojump_clock, caplog, name, sticky):
     assert await share_beside(zk, name, ephemeral=False, sticky=sticky) == set(ITEMS)
+    assert caplog.text.count(f"ignores /work/party/{name}, which is not a member") == 1
 
 
 @pytest.mark.parametrize("name", OTHER_RECIPES, ids=OTHER_IDS)
@@ -49,9 +50,10 @@ async def test_the_znode_of_another_recipe_gets_no_items(zk, autojump_clock, nam
 @pytest.mark.parametrize(
     "name", [f"{GUID}-", f"{GUID}-x__party__", f"{GUID}-x-lock-0000000001", "host7", "sticky-x__party__"]
 )
-async def test_a_member_with_any_identifier_gets_items(zk, autojump_clock, name):
+async def test_a_member_with_any_identifier_gets_items(zk, autojump_clock, caplog, name):
     share = await share_beside(zk, name, ephemeral=True, sticky=name.startswith("sticky-"))
     assert set() < share < set(ITEMS)
+    assert "not a member" not in caplog.text
 
 
 @pytest.mark.parametrize("name", OTHER_RECIPES, ids=OTHER_IDS)

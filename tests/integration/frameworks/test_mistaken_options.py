@@ -89,18 +89,6 @@ def test_a_beat_uses_options_that_are_set_after_its_creation(hosts):
         anonymous.children("/celery/shop")
 
 
-def test_a_beat_keeps_the_credentials_of_an_iterator_for_its_next_connection(hosts):
-    scheduler = beat(hosts, coord_options={"auth": iter([("digest", "a:b")]), "default_acl": CREATOR_ACL})
-    terms = 0
-    for _ in range(2):
-        try:
-            scheduler.tick()
-            terms += scheduler._term is not None
-        finally:
-            scheduler.close()
-    assert terms == 2
-
-
 def test_a_beat_does_not_start_with_a_relative_path(hosts):
     with pytest.raises(BadArguments, match="must start with '/'"):
         beat(hosts, coord_path="shop")

@@ -119,6 +119,14 @@ class EffectiveSecurity:
         effective = self._effective.of(key)
         return effective is not None and is_stricter(key, value, effective)
 
+    def value(self, key: str) -> str | None:
+        """Return the text that describes what the server does, or None if that is not known for this key."""
+        if not key.startswith("ssl."):
+            return self._effective.of(key)
+        tls = self._config.quorum_tls if key.startswith("ssl.quorum.") else self._config.tls
+        name = key.removeprefix("ssl.").removeprefix("quorum.")
+        return None if tls is None else dict(_tls_values(tls)).get(name)
+
     def _lacks_tls(self, key: str, value: str) -> bool:
         config = self._config
         if key.startswith("ssl.quorum."):

@@ -197,6 +197,11 @@ def take_tls_settings(settings: dict[str, Any], prefix: str) -> TlsSettings:
     )
 
 
+def supported_keys() -> set[str]:
+    """Return the TLS keys that coord reads."""
+    return {MEMBERS + name for name in _CONVERT} | {CLIENTS + name for name in _CONVERT.keys() - _OF_MEMBERS}
+
+
 def known_keys() -> set[str]:
     """Return the TLS keys that ZooKeeper has."""
     names = _CONVERT.keys() | _UNNEEDED

@@ -37,6 +37,10 @@ class Limits(NamedTuple):
     size_hard: int
 
     @property
+    def has_hard_limit(self) -> bool:
+        return self.znodes_hard != _NONE or self.size_hard != _NONE
+
+    @property
     def znodes_warning(self) -> int:
         """The limit that triggers a warning: the hard one if both are set, as in ZooKeeper."""
         return self.znodes if self.znodes_hard == _NONE else self.znodes_hard

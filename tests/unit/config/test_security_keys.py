@@ -20,10 +20,11 @@ import trustme
 import coord
 from coord.config import Config
 from coord.config.effective_values import EffectiveValues
-from coord.config.java_options import advice_for_missing_option, java_options
+from coord.config.java_options import java_options
 from coord.config.key_parser import read_settings
 from coord.config.keys import SECURITY_KEYS, WHITELIST
 from coord.config.loading import load_config
+from coord.config.option_comparison import missing_options
 from coord.config.security_keys import CONTAINER_VARIABLES
 from coord.config.settings import MetricsSettings
 from coord.config.strictness import lax_if_off
@@ -499,12 +500,16 @@ def test_a_port_without_tls_for_this_machine_brings_none(home: Home) -> None:
 
 def test_missing_options_of_a_running_zookeeper_are_detected(home: Home) -> None:
     line = "sessionRequireClientSASLAuth=true"
-    command = f"java -cp /x:y -Dzookeeper.{line} -Xmx1g …QuorumPeerMain zoo.cfg"
-    assert advice_for_missing_option(home.start(SASL).config, command) == f"add {line} to zoo.cfg"
-    assert not advice_for_missing_option(home.start(f"{SASL} {line}").config, command)
-    assert not advice_for_missing_option(home.start(SASL, f"-Dzookeeper.{line}").config, command)
-    harmless = "java -Dzookeeper.log.dir=/var/log -Djute.maxbuffer=9 -Dzookeeper.requireClientAuthScheme=sasl"
-    assert not advice_for_missing_option(home.start(SASL).config, harmless)
+    properties = {"zookeeper.sessionRequireClientSASLAuth": "true"}
+    assert [*missing_options(home.start(SASL).config, properties).values()] == [f"add {line} to zoo.cfg"]
+    assert not missing_options(home.start(f"{SASL} {line}").config, properties)
+    assert not missing_options(home.start(SASL, f"-Dzookeeper.{line}").config, properties)
+    harmless = {
+        "zookeeper.log.dir": "/log",
+        "jute.maxbuffer": "9",
+        "zookeeper.requireClientAuthScheme": "sasl",
+    }
+    assert not missing_options(home.start(SASL).config, harmless)
 
 
 @pytest.mark.parametrize("secret", ["${MEMBER_SECRET_OF_ALL}", "secret=$MEMBER_SECRET_OF_ALL"])

@@ -17,6 +17,7 @@ from coord.config.keys import KEYS, NOT_IN_JAVA, SECURITY_KEYS, WHITELIST
 from coord.config.properties import parse
 from coord.config.security_keys import Ignored, strictest
 from coord.config.settings import Config
+from coord.config.strictness import is_off
 from coord.config.tls_keys import supported_keys
 from coord.config.values import InvalidValue, names
 from coord.config.zookeeper_keys import PREFIX
@@ -88,4 +89,8 @@ def _is_compared(config: Config, key: str) -> bool:
         return tls is not None and key in supported_keys() and not key.endswith(_OPENS_STORE)
     if key == "allowSaslFailedClients":
         return config.sasl is not None and not config.sasl.required
-    return key in ADMISSION_KEYS or key.startswith((ADMIN, THROTTLE))
+    if key.startswith(ADMIN):
+        return not is_off(written_settings(config).get("admin.enableServer", ""))
+    if key.startswith(THROTTLE):
+        return config.connect_throttle.tokens > 0
+    return key in ADMISSION_KEYS

@@ -9,9 +9,11 @@ import os
 import socket
 import subprocess
 import sys
+import tempfile
 import threading
 from contextlib import contextmanager
 from itertools import takewhile
+from unittest.mock import Mock
 
 import pytest
 
@@ -21,6 +23,7 @@ from coord.config import Config
 from coord.operating.commands.serve import read_config
 from coord.operating.takeover.comparison import data_problems
 from coord.operating.takeover.local_standby import take_over
+from coord.operating.takeover.zookeeper_process import has_writer
 from coord.testing import server_in_thread
 from tests.integration.takeover.host import FOLLOWING, JAAS, assert_warnings, refusal, warnings_in
 from tests.support.servers import free_port
@@ -110,11 +113,13 @@ def test_a_remote_takeover_says_that_zookeeper_was_not_asked(host):
     assert not any("version-2 contains" in line for line in lines)
 
 
-@pytest.mark.parametrize("refuses", [True, False])
-def test_seeding_only_warns(tmp_path, capsys, refuses):
+@pytest.mark.parametrize(("refuses", "has_new_leader"), [(True, False), (False, False), (True, True)])
+def test_seeding_only_warns(tmp_path, capsys, refuses, has_new_leader):
+    """Under a new leader, the question would be a write that the takeover lacks."""
     leader = earlier(member(tmp_path, 1))
     follower = member(tmp_path, 2)
     (follower.data_dir / "myid").write_text("2")
+    (follower.data_dir / "version-2/acceptedEpoch").write_text(str((leader.zxid >> 32) + has_new_leader))
     file = tmp_path / "zoo.cfg"
     members = [f"server.{n}=127.0.0.1:{free_port()}:{free_port()}" for n in (1, 2, 3)]
     with zookeepers_address(refuses=refuses) as address:
@@ -122,8 +127,8 @@ def test_seeding_only_warns(tmp_path, capsys, refuses):
         arguments = ["--until", hex(leader.zxid), "--token", leader.token]
         assert main(["migrate", str(follower.data_dir), str(file), *arguments]) == 0
     output = capsys.readouterr().out
-    assert ("warning: ZooKeeper refuses anonymous clients" in output) == refuses
-    assert NOT_ASKED not in output
+    assert ("warning: ZooKeeper refuses anonymous clients" in output) == (refuses and not has_new_leader)
+    assert (NOT_ASKED in output) == has_new_leader
 
 
 def test_an_offline_migration_opens_no_session(host, capsys):
@@ -158,6 +163,28 @@ def test_a_later_option_can_switch_authentication_off(host):
     assert take_over(host.config())
 
 
+@pytest.mark.parametrize("file", ["zoo.cfg", "another.cfg"])
+def test_zookeepers_own_zoo_cfg_overrides_its_options(host, caplog, file):
+    config = host.config("enforceQuota=false", "snapCount=2000")
+    host.file.with_name("another.cfg").write_text("tickTime=2000")
+    host.start_zookeeper(
+        file, env={"JAVA_TOOL_OPTIONS": "-Dzookeeper.enforceQuota=true -Dzookeeper.snapCount=9"}
+    )
+    if file == "zoo.cfg":
+        assert take_over(config)
+        assert_warnings(caplog, [])
+    else:
+        assert "add enforceQuota=true" in refusal(config)
+        assert_warnings(caplog, ["snapCount=9"])
+
+
+def test_a_refusal_guesses_no_lines_if_the_options_give_them(host):
+    host.start_zookeeper(*as_options(ENFORCED))
+    with zookeepers_address(refuses=True) as address:
+        assert refusal(host.config(*address)).endswith(f"ZooKeeper; add {' and '.join(ENFORCED)} to zoo.cfg")
+        assert "SASL" not in refusal(host.config(*address))
+
+
 def test_the_refusal_for_a_limit_does_not_speak_of_rejected_clients(host):
     host.start_zookeeper("-Dzookeeper.globalOutstandingLimit=500")
     assert refusal(host.config()).endswith("strict than ZooKeeper; add globalOutstandingLimit=500 to zoo.cfg")
@@ -168,7 +195,6 @@ OTHER_LINES = [
     f"DigestAuthenticationProvider.superDigest={DIGEST}",
     "4lw.commands.whitelist=ruok,mntr",
     "admin.commandURL=/zk",
-    "connection_throttle_fill_count=7",
 ]
 OTHER_OPTIONS = ["-Djute.maxbuffer=0x400000", *as_options(OTHER_LINES)]
 
@@ -191,6 +217,7 @@ def test_the_same_settings_cause_no_warning(host, caplog, way):
         "snapCount=many",
         "skipACL=no",
         "admin.enableServer=false",
+        "connection_throttle_fill_time=1",
         "enforce.auth.enabled=false",
         "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
     ]
@@ -287,6 +314,16 @@ def invisible_writer(file):
         with file.open("ab") as opened:
             socket.send_fds(sender, [b"."], [opened.fileno()])
         yield
+
+
+def test_a_writer_is_found_without_another_file_and_in_a_read_only_directory(tmp_path, monkeypatch):
+    log = tmp_path / "log.1"
+    with invisible_writer(log):
+        assert has_writer(log)
+        (tmp_path / "snapshot.0").touch()
+        monkeypatch.setattr(tempfile, "TemporaryFile", Mock(side_effect=OSError(errno.EROFS, "read-only")))
+        assert has_writer(log)
+    assert not has_writer(log)
 
 
 def test_a_takeover_is_refused_while_an_invisible_process_writes(host):

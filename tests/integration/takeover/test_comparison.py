@@ -178,6 +178,11 @@ def test_zookeepers_own_zoo_cfg_overrides_its_options(host, caplog, file):
         assert_warnings(caplog, ["snapCount=9"])
 
 
+def test_a_line_that_may_be_newer_than_zookeeper_does_not_hide_its_command_line(host):
+    host.start_zookeeper("-Dzookeeper.enforceQuota=true", "zoo.cfg")
+    assert "add enforceQuota=true" in refusal(host.config("enforceQuota=false"))
+
+
 def test_a_refusal_guesses_no_lines_if_the_options_give_them(host):
     host.start_zookeeper(*as_options(ENFORCED))
     with zookeepers_address(refuses=True) as address:

@@ -87,6 +87,11 @@ class OpenTelemetry(Observer):
             )
             for condition in ("offline", "under_replicated", "moving")
         }
+        self._under_min_isr = meter.create_up_down_counter(
+            "coord.partitions.under_min_isr",
+            "{partition}",
+            "Number of partitions with fewer in-sync replicas than their leader's minimum.",
+        )
 
     # -- the client -----------------------------------------------------------------------------------
 
@@ -124,6 +129,9 @@ class OpenTelemetry(Observer):
 
     def partitions_counted(self, chroot: str, condition: str, count: int, change: int) -> None:
         self._partitions[condition].add(change, {"coord.chroot": chroot})
+
+    def under_min_isr_counted(self, chroot: str, count: int, change: int) -> None:
+        self._under_min_isr.add(change, {"coord.chroot": chroot})
 
     def _end_wait(self, recipe: str, path: str, waited: float, error: str) -> None:
         label, error_type = self._label(recipe, path), _type_of(error)

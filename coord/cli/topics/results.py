@@ -25,6 +25,7 @@ def _counts(partitions: Sequence[PartitionReport]) -> dict[str, int]:
         "offline": sum(partition.is_offline for partition in partitions),
         "under_replicated": sum(partition.is_under_replicated for partition in partitions),
         "moving": sum(partition.is_moving for partition in partitions),
+        "under_min_isr": sum(partition.is_under_min_isr for partition in partitions),
     }
 
 
@@ -86,6 +87,8 @@ class PartitionLine:
             fields.append(f"dead {id_list(report.dead)}")
         if report.is_offline or report.is_under_replicated:
             fields.append("offline" if report.is_offline else "under-replicated")
+        if report.is_under_min_isr:
+            fields.append(f"under-min-isr (min_in_sync {report.min_in_sync})")
         if report.target is not None:
             fields.append(f"moving to {id_list(report.target)}, waiting for {report.waiting_for}")
         return printable("  ".join(fields))
@@ -101,6 +104,8 @@ class PartitionLine:
             "dead": list(report.dead),
             "offline": report.is_offline,
             "under_replicated": report.is_under_replicated,
+            "under_min_isr": report.is_under_min_isr,
+            "min_in_sync": report.min_in_sync,
             "target": None if report.target is None else list(report.target),
             "waiting_for": report.waiting_for or None,
         }
@@ -127,6 +132,8 @@ class Summary:
     def text(self) -> str:
         report = self.report
         counts = _counts(list(report.partitions.values()))
+        if not report.under_min_isr:  # Most clusters have no minimum.
+            del counts["under_min_isr"]
         conditions = ", ".join(f"{count} {_condition_name(key)}" for key, count in counts.items())
         lines = [f"{counted(len(report.partitions), 'partition')}: {conditions}"]
         lines += [

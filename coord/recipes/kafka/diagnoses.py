@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from coord import Client, Node
-from coord.recipes.kafka.damage import read_znodes
+from coord import Client
 from coord.recipes.kafka.disks import read_disk_zxids
 from coord.recipes.kafka.partition_rules import eligible_replicas
-from coord.recipes.kafka.records import Replicas, TopicPartition, broker_path, decode_min_in_sync
+from coord.recipes.kafka.records import Replicas, TopicPartition
 from coord.recipes.kafka.reports import PartitionReport, name_brokers
 from coord.recipes.kafka.topic_cache import StoredState
 
@@ -43,19 +42,19 @@ async def read_diagnoses(
     partitions: Mapping[TopicPartition, PartitionReport],
     states: Mapping[TopicPartition, StoredState],
     live: frozenset[int],
+    with_minimum: Collection[int],
 ) -> dict[TopicPartition, Diagnosis]:
     """Diagnose the partitions that have an eligible replica, but no registered member of the ISR.
     This sends no request unless an offline partition has `complete_since`."""
     isrs = {key: isr for key, isr in dead_isrs(partitions, live).items() if states[key].complete_since}
     disks = await read_disk_zxids(zk, chroot, {broker for key in isrs for broker in partitions[key].replicas})
-    with_minimum = await _read_brokers_with_minimum(zk, chroot, live.intersection(disks))
     diagnoses = {}
     for key, isr in isrs.items():
         complete = eligible_replicas(states[key].departures, states[key].complete_since, disks)
         if eligible := set(complete).intersection(partitions[key].replicas):
             diagnoses[key] = Diagnosis(
-                electable=tuple(sorted(eligible & with_minimum)),
-                without_minimum=tuple(sorted((eligible & live) - with_minimum)),
+                electable=tuple(sorted(eligible.intersection(with_minimum))),
+                without_minimum=tuple(sorted((eligible & live).difference(with_minimum))),
                 dead=tuple(sorted(eligible.union(isr) - live)),
             )
     return diagnoses
@@ -69,13 +68,4 @@ def dead_isrs(
         key: report.state.isr
         for key, report in partitions.items()
         if report.is_offline and report.state is not None and live.isdisjoint(report.state.isr)
-    }
-
-
-async def _read_brokers_with_minimum(zk: Client, chroot: str, brokers: Collection[int]) -> set[int]:
-    nodes = await read_znodes(zk, [chroot + broker_path(broker) for broker in brokers]) if brokers else []
-    return {
-        broker
-        for broker, node in zip(brokers, nodes, strict=True)
-        if isinstance(node, Node) and decode_min_in_sync(node) > 1
     }

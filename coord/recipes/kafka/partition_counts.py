@@ -1,4 +1,4 @@
-"""Counts the controller's offline, under-replicated and moving partitions for the client's `Observer`.
+"""Counts the controller's partitions in each condition of a `PartitionReport` for the client's `Observer`.
 
 Only the partitions that have changed are examined, and none if the client has no observer.
 The partitions of a damaged topic are offline. If their number is unknown, the topic counts as one partition.
@@ -6,7 +6,7 @@ The partitions of a damaged topic are offline. If their number is unknown, the t
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from coord.client.observer import notifier_of
@@ -14,7 +14,7 @@ from coord.recipes.kafka.records import TopicPartition
 from coord.recipes.kafka.reports import report_partition
 from coord.recipes.kafka.topic_cache import TopicCache
 
-CONDITIONS: Final = ("offline", "under_replicated", "moving")
+CONDITIONS: Final = ("offline", "under_replicated", "moving", "under_min_isr")
 
 
 class PartitionCounts:
@@ -25,8 +25,11 @@ class PartitionCounts:
         self._damaged: dict[str, set[int]] = {}  # the last known partitions of each damaged topic
         self._reported: dict[str, int] = {}
 
-    def update(self, keys: Iterable[TopicPartition], live: Collection[int]) -> None:
-        """Examine the partitions whose records, states or brokers have changed."""
+    def update(
+        self, keys: Iterable[TopicPartition], live: Collection[int], minimums: Mapping[int, int]
+    ) -> None:
+        """Examine the partitions whose records, states or brokers have changed. A broker changes its minimum
+        by registering again, so its partitions are then among the `keys`."""
         if self._notifier is None:
             return
         brokers = frozenset(live)
@@ -35,7 +38,7 @@ class PartitionCounts:
             if key.topic in self._damaged:
                 self._damaged[key.topic].add(key.partition)
             for partitions, applies in zip(
-                self._partitions.values(), self._conditions(key, brokers), strict=True
+                self._partitions.values(), self._conditions(key, brokers, minimums), strict=True
             ):
                 if applies:
                     partitions.add(key)
@@ -50,12 +53,15 @@ class PartitionCounts:
         self._damaged.clear()
         self._report()
 
-    def _conditions(self, key: TopicPartition, live: frozenset[int]) -> tuple[bool, bool, bool]:
+    def _conditions(
+        self, key: TopicPartition, live: frozenset[int], minimums: Mapping[int, int]
+    ) -> tuple[bool, ...]:
         if self._cache.replicas(key) is None:
-            return False, False, False
+            return (False,) * len(CONDITIONS)
         record, stored = self._cache.topics[key.topic].record, self._cache.states.get(key)
-        report = report_partition(record, key.partition, None if stored is None else stored.state, live)
-        return report.is_offline, report.is_under_replicated, report.is_moving
+        state = None if stored is None else stored.state
+        report = report_partition(record, key.partition, state, live, minimums)
+        return report.is_offline, report.is_under_replicated, report.is_moving, report.is_under_min_isr
 
     def _report(self) -> None:
         if (notifier := self._notifier) is None:
@@ -67,4 +73,7 @@ class PartitionCounts:
             if count != before:
                 self._reported[condition] = count
                 chroot, change = self._cache.chroot or "/", count - (before or 0)
-                notifier.notify(notifier.observer.partitions_counted, chroot, condition, count, change)
+                if condition == "under_min_isr":
+                    notifier.notify(notifier.observer.under_min_isr_counted, chroot, count, change)
+                else:
+                    notifier.notify(notifier.observer.partitions_counted, chroot, condition, count, change)

@@ -26,3 +26,16 @@ def test_a_moving_topic_comes_first_and_is_not_under_replicated(page):
             expect(page.get_by_text("broken: its record is damaged")).to_be_visible()
             page.locator(".topic-name").first.click()
             expect(page.get_by_role("cell", name="to 2, waiting for broker 2 to register")).to_be_visible()
+
+
+def test_a_partition_below_its_minimum_is_marked(page):
+    with server_in_thread() as server, blocking.connect(server.connect_string) as zk:
+        topics = blocking.Topics(zk)
+        topics.create("orders", {0: [1]})
+        topics.elect_unclean(("orders", 0), 1, leader_epoch=0)
+        registry = blocking.BrokerRegistry(zk)
+        registration = registry.register(blocking.BrokerInfo(1), disk_id="first", min_in_sync=2)
+        with registration, console_in_thread(server.connect_string) as address:
+            page.goto(f"{address}#/kafka")
+            expect(page.locator(".topic .badge")).to_have_text(["1 under min ISR"])
+            expect(page.locator(".broker .soft")).to_have_text("leads 1 partition · min_in_sync 2")

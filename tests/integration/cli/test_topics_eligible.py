@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import ExitStack, suppress
 from threading import Thread
 
 import pytest
 
-from coord import blocking
+from coord import ACL, Id, Perms, blocking
 from tests.integration.cli.test_topics import Cluster
 
 
@@ -61,6 +62,11 @@ def test_the_commands_name_the_brokers_that_can_return(offline, run):
     assert "--force" in preview.err
 
 
+def test_a_partition_that_waits_for_an_eligible_replica_is_not_called_damaged(offline, run):
+    assert "damaged" not in run(f"brokers --chroot {offline.chroot}").out
+    assert json.loads(run(f"--json brokers --chroot {offline.chroot}").out)["problems"] == ["t-0"]
+
+
 def test_force_is_not_advised_before_an_automatic_election(offline, server):
     start(offline, 2)
     preview = offline.run("elect t-0")
@@ -96,3 +102,20 @@ def test_a_replica_without_a_minimum_has_to_register_one(offline):
 def test_an_offline_partition_is_no_problem_without_the_option(offline):
     assert offline.topics.describe().problems == []
     assert offline.run("describe --moving").code == 0
+
+
+def test_the_commands_do_not_need_the_permission_to_read_the_minimums(offline):
+    start(offline, 3)
+    offline.lines("move t-0 1,3")
+    ids = f"{offline.chroot}/brokers/ids"
+    unreadable = [ACL(Perms.ALL & ~Perms.READ, Id("world", "anyone"))]
+    offline.zk.set_acl(f"{ids}/3", unreadable)
+    described = offline.run("describe")
+    created = offline.run("create a --replica-assignment 3")
+    offline.zk.set_acl(ids, unreadable)
+    cancelled = offline.run("cancel t-0")
+    for path in (ids, f"{ids}/3"):
+        offline.zk.set_acl(path, [ACL(Perms.ALL, Id("world", "anyone"))])
+    assert "1 partition: 1 offline" in described.out
+    assert (created.code, created.err) == (0, "")
+    assert (cancelled.code, cancelled.out) == (0, "cancelled the move of t-0\n")

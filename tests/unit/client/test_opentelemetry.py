@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from functools import partial
 from importlib import import_module
 from typing import Any
 
@@ -177,3 +178,19 @@ async def test_the_controller_counts_degraded_and_moving_partitions(server: Live
             await topics.delete("orders")
             await until(lambda: counts() == [1, 1, 0], counts)
     assert dict(sdk.points("coord.partitions.moving")[0].attributes) == {"coord.chroot": "/"}
+
+
+async def test_the_count_of_partitions_follows_the_leaders_minimum(server: LiveServer, sdk: Sdk) -> None:
+    def counts() -> list[int]:
+        return [point.value for point in sdk.points("coord.partitions.under_min_isr")]
+
+    def has_count(expected: int) -> bool:
+        return counts() == [expected]
+
+    async with coord.connect(server.connect_string, observer=sdk.observer()) as zk, controlled(zk) as topics:
+        await topics.create("orders", {0: [1]})
+        for minimum, expected in [(2, 1), (1, 0), (3, 1)]:
+            async with broker(zk, 1, disk_id="first", min_in_sync=minimum):
+                await topics.wait_for_leaders("orders")
+                await until(partial(has_count, expected), counts)
+        await until(lambda: counts() == [0], counts)

@@ -350,7 +350,7 @@ async def test_kafka_is_found_below_any_znode(page: httpx2.AsyncClient, zk: coor
         cluster = (await page.get("api/cluster?chroot=/kafka")).json()
     assert [broker["endpoints"] for broker in cluster["brokers"]] == [["PLAINTEXT://db1:9092"]]
     partition = {"number": 0, "leader": None, "replicas": [1], "isr": []}
-    partition |= {"offline": True, "under_replicated": True, "move": None}
+    partition |= {"offline": True, "under_replicated": True, "under_min_isr": False, "move": None}
     assert cluster["topics"] == [{"name": "orders", "partitions": [partition]}]
     assert cluster["controller"] is None
 

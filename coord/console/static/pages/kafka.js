@@ -102,10 +102,13 @@ export class KafkaPage {
 
 const isLeaderless = (partition) => partition.offline;
 const isLagging = (partition) => partition.under_replicated && !partition.offline;
+const isUnderMinIsr = (partition) => partition.under_min_isr;
+const isUnwritable = (partition) => isLeaderless(partition) || isUnderMinIsr(partition);
 const isMoving = (partition) => partition.move !== null;
 
 const CONDITIONS = [
     { applies: isLeaderless, style: "badge-bad", label: "without a leader" },
+    { applies: isUnderMinIsr, style: "badge-bad", label: "under min ISR" },
     { applies: isLagging, style: "badge-warn", label: "under-replicated" },
     { applies: isMoving, style: "badge-accent", label: "moving" },
 ];
@@ -134,7 +137,7 @@ function problemsCard(problems) {
     );
 }
 
-function brokerCard({ broker, rack, endpoints, leads, controller }) {
+function brokerCard({ broker, rack, endpoints, leads, controller, min_in_sync: minimum }) {
     return element(
         "section",
         { class: "card broker" },
@@ -149,7 +152,13 @@ function brokerCard({ broker, rack, endpoints, leads, controller }) {
             { class: "mono" },
             endpoints === null ? "The broker's registration cannot be read." : endpoints.join(" "),
         ),
-        element("p", { class: "soft" }, `leads ${count(leads, "partition")}`, rack && ` · ${rack}`),
+        element(
+            "p",
+            { class: "soft" },
+            `leads ${count(leads, "partition")}`,
+            rack && ` · ${rack}`,
+            minimum > 1 && ` · min_in_sync ${minimum}`,
+        ),
     );
 }
 
@@ -160,7 +169,7 @@ function table(partitions) {
     const rows = partitions.map((partition) =>
         element(
             "tr",
-            { class: isLeaderless(partition) ? "row-bad" : isLagging(partition) ? "row-warn" : null },
+            { class: isUnwritable(partition) ? "row-bad" : isLagging(partition) ? "row-warn" : null },
             element("td", {}, partition.number),
             element("td", {}, partition.leader ?? "none"),
             element("td", {}, partition.replicas.join(", ")),

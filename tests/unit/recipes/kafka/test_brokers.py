@@ -373,3 +373,8 @@ async def test_views_continue_in_the_next_session(hosts: str, zk: Client) -> Non
         await end_session(hosts, watcher)
         async with BrokerRegistry(zk).register(info(3)):
             assert (await next_view(views)).added == {3}
+
+
+async def test_register_explains_that_it_needs_a_broker_info(zk):
+    with pytest.raises(TypeError, match="must be a BrokerInfo, got 7"):
+        await BrokerRegistry(zk).register(7).__aenter__()

@@ -127,6 +127,7 @@ async def test_the_partitions_of_a_damaged_topic_count_as_offline(hosts):
 
     class Counter(coord.Observer):
         def partitions_counted(self, chroot, condition, count, change):
+            assert condition in ("offline", "under_replicated", "moving")
             counts[condition] = count
 
     async with coord.connect(hosts, observer=Counter()) as zk, broker(zk, 1):

@@ -32,6 +32,10 @@ from coord.wire.paths import parent_of
 from coord.wire.records import in_hex
 
 SECTION = "Subtrees"
+RECOVERY_ADVICE: Final = (
+    "the file has partition states, which can elect a replica that lacks acknowledged writes: if any broker "
+    "has run since the export, run `coord topics recover` before you start a broker or a controller"
+)
 
 
 @cli.command("tree")
@@ -109,10 +113,13 @@ def import_(file: str, **options: Any) -> Job:
 
 
 async def import_resumably(zk: Client, out: Output, /, source: ImportFile, **options: Any) -> None:
-    """Call `import_subtree`, with the user's secret if the file has restricted parents."""
+    """Call `import_subtree`, with the user's secret if the file has restricted parents. Warn if the file has
+    partition states, because nothing shows whether they are outdated."""
     await source.check()
     secret = await trio.to_thread.run_sync(import_secret) if source.restricted_parents else None
     await import_subtree(zk, out, source, secret=secret, **options)
+    if source.has_partition_states:
+        out(Note(RECOVERY_ADVICE))
 
 
 # -- export -------------------------------------------------------------------------------------------

@@ -294,6 +294,29 @@ def test_the_znode_kind_is_decoded_from_the_ephemeral_owner(owner: int, kind: Zn
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("child", "notes"),
+    [
+        ("brokers/topics/orders/partitions/0/state", 1),
+        ("brokers/topics/orders/partitions/0", 0),
+        ("jobs/partitions/0/state", 0),
+    ],
+)
+def test_an_import_names_the_recovery_if_its_file_has_partition_states(
+    ok: Coord, run: Callable[[str], Ran], file: Path, child: str, notes: int
+) -> None:
+    names = ["/cluster", *child.split("/")]
+    for path in itertools.accumulate(names, "{}/{}".format):
+        ok(f"create {path}")
+    ok(f"export -o {file} /cluster")
+    ok("deleteall /cluster")
+    ran = run(f"import {file}")
+    ok("deleteall /cluster")
+    assert (ran.code, ran.out) == (0, f"/cluster: {len(names)} created\n")
+    assert ["`coord topics recover`" in line for line in ran.err.splitlines()] == [True] * notes
+
+
+@pytest.mark.slow
 def test_an_import_that_ends_early_reports_its_progress(
     app: Coord, run: Callable[[str], Ran], file: Path
 ) -> None:

@@ -1,8 +1,8 @@
 """The steps of the broker cluster demo. Each step injects an event and waits for the expected outcome.
 
 Outcomes are checked against the znodes and the servers' status, not against what the brokers report. Each
-step returns a description of what it observed, or raises `CheckFailed`. A producer runs throughout, and every
-partition must acknowledge a new message after each step.
+step returns a description of what it observed, or raises `CheckFailed`. A producer runs until the last step,
+and every partition must acknowledge a new message after each earlier step.
 """
 
 from __future__ import annotations
@@ -69,6 +69,8 @@ class Scenario:
         self._pause = pause
         self._client = ClusterClient(zk, send)
         self._producer = Producer(self._client, ORDERS, "message", monitor.count_message)
+        self._producer_scope = trio.CancelScope()
+        self._producer_stopped = trio.Event()
         self._actions = self._script()
         self.steps = [Step(title) for title, _ in self._actions]
         # A step sets these ids and epochs for a later step.
@@ -110,9 +112,14 @@ class Scenario:
         """Run the producer and all steps. This stops at the first step that fails."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._client.follow)
-            nursery.start_soon(self._producer.run)
+            nursery.start_soon(self._run_producer)
             await self._run_steps()
             nursery.cancel_scope.cancel()
+
+    async def _run_producer(self) -> None:
+        with self._producer_scope:
+            await self._producer.run()
+        self._producer_stopped.set()
 
     async def _run_steps(self) -> None:
         for step, (_, action) in zip(self.steps, self._actions, strict=True):
@@ -130,17 +137,20 @@ class Scenario:
             await trio.sleep(self._pause)
 
     async def _wait_for_messages(self) -> None:
+        if self._producer_stopped.is_set():
+            return
         now = trio.current_time()
         await self._until(lambda _: self._producer.has_written_since(now))
         self._monitor.note(f"all partitions accept writes; {self._producer.total} messages are acknowledged")
 
     async def _check_messages(self) -> str:
-        acknowledged = {
-            partition: list(messages) for partition, messages in self._producer.acknowledged.items()
-        }
+        """Stop the producer first, so that the check covers every message that was ever acknowledged."""
+        self._producer_scope.cancel()
+        await self._producer_stopped.wait()
         total = self._producer.total
+        self._monitor.note(f"the producer has stopped; {total} messages are acknowledged")
         with trio.move_on_after(STEP_SECONDS):
-            await self._producer.check(acknowledged)
+            await self._producer.check(self._producer.acknowledged)
             return f"All {total} messages are on every in-sync replica, in order."
         raise CheckFailed(f"the replicas could not be read within {STEP_SECONDS:.0f} s")
 
@@ -275,7 +285,7 @@ class Scenario:
                 and cluster.servers[server].zxid >= written
             )
         )
-        return f"Server {server} is a follower, and has caught up to zxid {written:#x}."
+        return f"Server {server} is a follower, and has caught up with the other servers."
 
     async def _kill_broker(self) -> str:
         self._killed = self._pick_broker()
@@ -304,7 +314,7 @@ class Scenario:
                 broker in cluster.ids
                 and cluster.brokers[broker].epoch > old
                 and cluster.all_partitions_led(cluster.ids)
-                and bool(cluster.led_by(broker))
+                and cluster.leads_its_share(broker)
             )
         )
         return self._describe_return(broker, old)
@@ -344,7 +354,7 @@ class Scenario:
                 old in cluster.refused
                 and old in cluster.ids
                 and cluster.all_partitions_led(cluster.ids)
-                and bool(cluster.led_by(old))
+                and cluster.leads_its_share(old)
             )
         )
         if self._monitor.controller_writes[writes_before - 1 :] != [last_write]:

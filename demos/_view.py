@@ -22,17 +22,25 @@ COLUMNS_MIN: Final = 80
 LINES_MIN: Final = 24
 """The smallest terminal for the live view."""
 LARGE_COLUMNS: Final = 116
-LARGE_LINES: Final = 38
+LARGE_LINES: Final = 40
 """The size that is needed to show all columns and rows of the tables."""
 TABLE_LINES: Final = 20
-TABLE_LINES_LARGE: Final = 35
+TABLE_LINES_LARGE: Final = 37
 """The height of the tables. The list of events gets the remaining lines."""
 
 
-STEPS_SHOWN: Final = 8
+STEPS_SHOWN: Final = 6
 """The number of steps that a small terminal shows around the current one."""
-INTRODUCTION: Final = "A replicated log keeps its messages while brokers and servers fail (40 s)"
-WITH_KAFKA: Final = "A Kafka cluster keeps running while its brokers and coord's servers fail (1 min)"
+INTRODUCTION: Final = (
+    "Three coord servers store a cluster's metadata, as ZooKeeper does for Kafka.\n"
+    "Four brokers replicate a log of messages, and use the servers to elect leaders.\n"
+    "The demo kills a server, kills and freezes brokers, and checks the log (40 s)."
+)
+WITH_KAFKA: Final = (
+    "Three coord servers store a cluster's metadata, in place of ZooKeeper.\n"
+    "Three Apache Kafka brokers hold a topic, and use the servers to elect leaders.\n"
+    "The demo kills a server and a broker, and checks the recovery (1 min)."
+)
 SUMMARY_TITLE: Final = "Results of the checks"
 
 
@@ -68,6 +76,23 @@ def make_view(
 ) -> View:
     """The live view, or plain lines."""
     return (LiveView if live else PlainView)(monitor, steps, server, introduction)
+
+
+def verdict(steps: Sequence[StepLike]) -> str:
+    """Return the demo's last two lines: the outcome of its checks, and what to do next."""
+    passed = sum(step.seconds is not None for step in steps)
+    score = f"{passed} of {len(steps)} checks passed"
+    if any(step.failed for step in steps):
+        return (
+            f"FAILED: {score}, and check {passed + 1} failed.\n"
+            "Next, read the events before the failure. The option --plain prints all of them."
+        )
+    if passed < len(steps):
+        return f"INTERRUPTED: {score}.\nNext, run the demo again, and let it finish."
+    return (
+        f"PASSED: {score}. The cluster survived every failure.\n"
+        "Next, run `coord demo --list` for more demos (`.venv/bin/coord` in a checkout)."
+    )
 
 
 class PlainView:
@@ -183,7 +208,7 @@ class LiveView:
         return table
 
     def _ensemble(self) -> RenderableType:
-        table = self._table("Servers", "server", "mode", "zxid", right=("server", "zxid"))
+        table = self._table("Servers", "server", "mode", "last write", right=("server", "last write"))
         for server, status in sorted(self._monitor.servers.items()):
             if status.mode == "silent":
                 table.add_row(f"[dim]{server}[/]", "[red]down[/]", "")

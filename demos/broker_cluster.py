@@ -9,7 +9,7 @@ leaders. The brokers hold a replicated log in memory, and a producer appends to 
 - One broker is killed. Another is frozen until its session expires, and then resumes.
 - The controller is frozen. When it resumes, its writes are rejected. The next controller is killed.
 - All brokers and servers restart, the preferred leaders take over again, and a topic is deleted.
-- Every acknowledged message is read back from all in-sync replicas.
+- The producer stops, and every acknowledged message is read back from all in-sync replicas.
 
 `_log` has the broker, and `_scenario` has the steps. The exit status is 0 only if all checks have passed.
 
@@ -44,7 +44,7 @@ from ._monitor import ClusterMonitor
 from ._processes import BrokerProcesses, DemoCluster
 from ._runner import cancel_on_signal, redirect_warnings, run_interruptibly
 from ._scenario import KafkaScenario, Scenario
-from ._view import INTRODUCTION, WITH_KAFKA, can_show_live, make_view
+from ._view import INTRODUCTION, WITH_KAFKA, can_show_live, make_view, verdict
 
 SERVERS: Final = 3
 TICK_SECONDS: Final = 0.5
@@ -107,6 +107,7 @@ async def run(options: Options) -> int:
         view.close()
         if status == 1:
             sys.stderr.write(cluster.errors())
+        print(f"\n{verdict(scenario.steps)}", flush=True)
         return status
 
 

@@ -59,7 +59,7 @@ class Printer:
         if self._progress is not None and not self._to_file:
             self._progress.hide()
         if isinstance(result, Note):
-            click.echo(escape_for_terminal(encode_result(result, as_json=self.as_json)), nl=False, err=True)
+            _print_remark(escape_for_terminal(encode_result(result, as_json=self.as_json)))
             return
         is_styled = self._to_terminal and not self.as_json
         renderable = result.renderable() if is_styled and isinstance(result, RichResult) else None
@@ -226,9 +226,13 @@ def write_bytes(data: bytes) -> None:
 
 
 def print_warning(text: str) -> None:
-    """Print a warning on standard error. The command continues even if that fails."""
+    _print_remark(f"coord: warning: {text}\n")
+
+
+def _print_remark(text: str | bytes) -> None:
+    """Print on standard error. The command continues even if that fails."""
     try:
-        click.echo(f"coord: warning: {text}", err=True)
+        click.echo(text, nl=False, err=True)
     except OSError:
         _discard(sys.stderr)
 

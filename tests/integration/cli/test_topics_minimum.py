@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 
 import pytest
 
 from tests.integration.cli.test_topics import cluster  # noqa: F401 - the tests use this fixture
 from tests.integration.cli.test_topics_eligible import start
+from tests.integration.cli.test_writing_commands import full_output
 from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = pytest.mark.slow
@@ -117,6 +120,23 @@ def test_a_cancellation_names_the_awaited_brokers(brokers):
     assert obstacle in brokers.run("wait --moves --timeout 0").err
     start(brokers, 2)
     brokers.until_shown("waiting for broker 2 to catch up")
+
+
+def test_a_cancellation_without_added_replicas_does_not_wait(brokers):
+    brokers.stop(2, 3)
+    brokers.until_shown("isr 1 ")
+    brokers.lines("move t-0 1,2")
+    brokers.until_shown("to register")
+    assert brokers.lines("cancel t-0") == ["cancelled the move of t-0"]
+
+
+def test_an_unwritable_warning_does_not_stop_the_command(brokers, server):
+    words = ["--server", server, "topics", "--chroot", brokers.chroot, *SMALL_TOPICS[0].split()]
+    with full_output() as errors:
+        subprocess.run(
+            [sys.executable, "-m", "coord", *words], stderr=errors, timeout=WAIT_SECONDS, check=True
+        )
+    assert "a" in brokers.topics.records()
 
 
 def test_a_cancellation_with_enough_replicas_does_not_wait(brokers):

@@ -115,6 +115,13 @@ async def test_the_highest_minimum_of_any_broker_counts_until_it_leaves(zk):
         assert await cluster.replicas() == {1, 2, 3}
 
 
+async def test_a_cancellation_keeps_waiting_when_the_last_broker_stops(zk):
+    async with waiting_move(zk, minimum=2) as cluster:
+        await cancel(cluster)
+        await cluster.stop(1, 4, 9)
+        assert 4 in await cluster.replicas()
+
+
 async def test_an_ordinary_move_waits_for_all_of_its_targets(zk):
     async with waiting_move(zk, minimum=2) as cluster:
         assert await cluster.replicas() == {1, 2, 3, 4, 9}

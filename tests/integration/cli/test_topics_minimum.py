@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.integration.cli.test_topics import cluster  # noqa: F401 - the tests use this fixture
+from tests.integration.cli.test_topics import controlled_cluster
 from tests.integration.cli.test_topics_eligible import start
 from tests.integration.cli.test_writing_commands import full_output
 from tests.support.waiting import WAIT_SECONDS
@@ -24,13 +24,14 @@ SMALL_TOPICS = [
 
 
 @pytest.fixture
-def brokers(cluster, request):  # noqa: F811 - the argument is the imported fixture
+def brokers(server, run, request):
     """Five brokers with the minimum 2, unless the test has another, and the topic `t` on three of them."""
-    cluster.stop(1, 2, 3)
-    for broker in range(1, 6):
-        start(cluster, broker, min_in_sync=getattr(request, "param", 2))
-    cluster.create("t", "1:2:3")
-    return cluster
+    with controlled_cluster(server, run) as cluster:
+        cluster.stop(1, 2, 3)
+        for broker in range(1, 6):
+            start(cluster, broker, min_in_sync=getattr(request, "param", 2))
+        cluster.create("t", "1:2:3")
+        yield cluster
 
 
 def catch_up(brokers, follower):

@@ -26,10 +26,10 @@ async def share_beside(zk, name, *, ephemeral, sticky=False):
             active.remove(item)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(Partitioner(zk, "/work", ITEMS, name="me", sticky=sticky, settle=1).run, work)
+        nursery.start_soon(Partitioner(zk, "/group", ITEMS, name="me", sticky=sticky, settle=1).run, work)
         await trio.sleep(5)
         assert active == set(ITEMS)
-        await zk.create(f"/work/party/{name}", ephemeral=ephemeral)
+        await zk.create(f"/group/party/{name}", ephemeral=ephemeral)
         await trio.sleep(5)
         share = set(active)
         nursery.cancel_scope.cancel()
@@ -39,7 +39,7 @@ async def share_beside(zk, name, *, ephemeral, sticky=False):
 @pytest.mark.parametrize(("name", "sticky"), [("README", False), ("sticky-notes", True)])
 async def test_a_persistent_znode_gets_no_items(zk, autojump_clock, caplog, name, sticky):
     assert await share_beside(zk, name, ephemeral=False, sticky=sticky) == set(ITEMS)
-    assert caplog.text.count(f"ignores /work/party/{name}, which is not a member") == 1
+    assert caplog.text.count(f"ignores /group/party/{name}, which is not a member") == 1
 
 
 @pytest.mark.parametrize("name", OTHER_RECIPES, ids=OTHER_IDS)

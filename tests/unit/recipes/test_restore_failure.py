@@ -97,13 +97,16 @@ def test_an_asyncio_task_outside_the_block_gets_the_error(wait):
 
 @pytest.mark.parametrize("wait", BROKER_WAITS)
 async def test_a_task_outside_the_block_gets_the_error_of_a_registration(zk, autojump_clock, wait):
+    async def run_block(task_status):
+        async with registry.register(BrokerInfo(1)) as me:
+            task_status.started(me)
+            await trio.testing.wait_all_tasks_blocked()
+            await prevent_restoration(zk, "/brokers/ids/1")
+            await trio.sleep_forever()
+
     async def register(task_status):
-        with pytest.raises(NoAuth):  # noqa: PT012  the block raises the error
-            async with registry.register(BrokerInfo(1)) as me:
-                task_status.started(me)
-                await trio.testing.wait_all_tasks_blocked()
-                await prevent_restoration(zk, "/brokers/ids/1")
-                await trio.sleep_forever()
+        with pytest.raises(NoAuth):
+            await run_block(task_status)
 
     registry = BrokerRegistry(zk)
     with time_limit("the wait ends"):
@@ -134,11 +137,14 @@ async def test_the_waits_return_when_the_znode_is_restored(zk, autojump_clock):
 
 
 async def test_a_pending_update_outside_the_block_gets_the_error(zk, autojump_clock):
+    async def run_block(task_status):
+        async with EphemeralNode(zk, "/a/b").keep() as node:
+            task_status.started(node)
+            await trio.sleep_forever()
+
     async def keep(task_status):
-        with pytest.raises(NoAuth):  # noqa: PT012  the block raises the error
-            async with EphemeralNode(zk, "/a/b").keep() as node:
-                task_status.started(node)
-                await trio.sleep_forever()
+        with pytest.raises(NoAuth):
+            await run_block(task_status)
 
     with time_limit("the update ends"):
         async with trio.open_nursery() as nursery:

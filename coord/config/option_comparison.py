@@ -13,7 +13,7 @@ from coord.config.authentication import BUILT_IN_PROVIDERS
 from coord.config.deferred_keys import ADMIN, THROTTLE, is_tls_key
 from coord.config.ignored_settings import EffectiveSecurity
 from coord.config.key_parser import masked
-from coord.config.keys import KEYS, NOT_IN_JAVA, SECURITY_KEYS, WHITELIST
+from coord.config.keys import KEY_BY_OPTION, KEYS, NOT_IN_JAVA, SECURITY_KEYS, WHITELIST
 from coord.config.properties import parse
 from coord.config.security_keys import Ignored, strictest
 from coord.config.settings import Config
@@ -25,7 +25,6 @@ from coord.config.zookeeper_keys import PREFIX
 ADMISSION_KEYS: Final = ("enforce.auth.enabled", "enforce.auth.schemes", "sessionRequireClientSASLAuth")
 """The keys that make a server refuse anonymous clients."""
 
-_KEY_BY_OPTION: Final = {key.java: name for name, key in KEYS.items() if key.java}
 _OPENS_STORE: Final = (".password", ".passwordPath", ".type")
 """coord has opened its own stores, so it does not matter how ZooKeeper opens them."""
 
@@ -53,10 +52,10 @@ def differing_options(config: Config, properties: Mapping[str, str], skip: Colle
     """Yield a line of zoo.cfg for each supported option whose value `config` lacks, except for the keys in
     `skip`. Secrets are masked."""
     for name, text in properties.items():
-        key = _KEY_BY_OPTION.get(name, name.removeprefix(PREFIX))
+        key = KEY_BY_OPTION.get(name, name.removeprefix(PREFIX))
         if not text or key in skip:
             continue
-        if name in _KEY_BY_OPTION:
+        if name in KEY_BY_OPTION:
             differs = _field_differs(config, key, text)
         else:
             differs = name.startswith(PREFIX) and _deferred_key_differs(config, key, text.strip())

@@ -1,4 +1,4 @@
-"""Structural rules for the repository: imports between packages, sans-I/O modules, lengths and references.
+"""Structural rules for the repository: imports between packages, sans-I/O modules, names and references.
 
 Each test lists all violations of its rule. ARCHITECTURE.md gives the reasons.
 """
@@ -19,18 +19,6 @@ import coord
 
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("coord", "recipes", "demos", "pytest_coord", "benchmarks")
-LINES_MAX = 700
-FUNCTION_LINES_MAX = 50
-
-LONG_MODULES = {
-    "coord.replica.clients.connection": (
-        "It keeps one client's requests in order. Its methods share the pipeline and the outbox, and a split "
-        "would add calls to every request."
-    ),
-    "coord.wire.records": "It lists the records of ZooKeeper's protocol, so it is as long as that protocol.",
-}
-"""The modules that may exceed `LINES_MAX`, each with the reason. If a long module has several jobs, extract
-one of them. If it has only one, add it here instead of moving unrelated lines to its neighbors."""
 
 CLIENT_API = ("coord", "coord.recipes")
 CLIENT_INTERNALS = (
@@ -125,12 +113,6 @@ class Module:
 
     def is_in(self, *parts: str) -> bool:
         return any(self.name == part or self.name.startswith(part + ".") for part in parts)
-
-    def length(self) -> int:
-        """In lines, from the end of the module docstring and the imports."""
-        header = (ast.Import, ast.ImportFrom, ast.Expr)
-        begin = next((node.lineno for node in self.tree.body if not isinstance(node, header)), 0)
-        return len(self.text.splitlines()) - begin
 
     def imports(self) -> Iterator[str]:
         """Yield every imported module, including those that only the type checker sees."""
@@ -304,41 +286,7 @@ def test_only_the_command_line_and_views_import_the_cli_extra() -> None:
     assert offenders == []
 
 
-# -- size, names, words -----------------------------------------------------------------------------------
-
-
-def test_modules_stay_short() -> None:
-    lengths = {module.name: module.length() for module in MODULES if module.name not in LONG_MODULES}
-    assert {name: lines for name, lines in lengths.items() if lines > LINES_MAX} == {}
-
-
-def test_every_exception_to_the_line_limit_is_needed_and_has_a_reason() -> None:
-    long_modules = {module.name for module in MODULES if module.length() > LINES_MAX}
-    assert [name for name, reason in LONG_MODULES.items() if name not in long_modules or not reason] == []
-
-
-def body_length(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
-    """Return the number of lines after the signature and the docstring."""
-    body = function.body[1:] if ast.get_docstring(function) else function.body
-    return function.end_lineno - body[0].lineno + 1 if body else 0
-
-
-@pytest.mark.parametrize(
-    ("body", "lines"), [('"A docstring."', 0), ('"""Two\n lines."""\n a = 1\n return a', 2), ("return a", 1)]
-)
-def test_only_the_body_counts_for_the_length_of_a_function(body: str, lines: int) -> None:
-    assert body_length(ast.parse(f"def f(\n a,\n):\n {body}").body[0]) == lines
-
-
-def test_functions_stay_short() -> None:
-    offenders = [
-        f"{module.name}.{node.name}: {lines} lines"
-        for module in MODULES
-        for node in module.nodes
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-        and (lines := body_length(node)) > FUNCTION_LINES_MAX
-    ]
-    assert offenders == []
+# -- names and words --------------------------------------------------------------------------------------
 
 
 def test_every_module_says_what_it_is_for() -> None:

@@ -177,13 +177,14 @@ def recover(
                 save_members=stored.members.save,
                 directories=directories,
             )
+            ensemble = _record_ensemble_id(stored, owner, coord_dir, coord_log_dir)
             yield Recovered(
                 peer=peer,
                 machine=stored.machine,
                 disk=disk,
                 history=stored.history,
                 snapshot_directory=coord_dir / SNAPSHOT_DIR,
-                ensemble=_record_ensemble_id(stored, owner, coord_dir, coord_log_dir),
+                ensemble=ensemble,
                 starts=metadata.starts,
                 zookeeper=metadata.zookeeper,
                 stats=stored.stats,

@@ -37,6 +37,7 @@ SCENARIOS = r"((?:s\d\d_)+)"
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("prefix", "names", "many"), [("", PITFALLS, 53), ("S", SCENARIOS, 38)])
-def test_each_known_fault_has_its_test(prefix: str, names: str, many: int) -> None:
-    assert listed(prefix) == numbers_in_names(names) == set(range(1, many + 1))
+@pytest.mark.parametrize(("prefix", "names"), [("", PITFALLS), ("S", SCENARIOS)])
+def test_each_known_fault_has_its_test(prefix: str, names: str) -> None:
+    numbers = listed(prefix)
+    assert numbers == numbers_in_names(names) == set(range(1, max(numbers) + 1))

@@ -54,6 +54,10 @@ class Change(NamedTuple):
     replacement: str
     """The source text that replaces the node."""
 
+    def __str__(self) -> str:
+        where = f"{self.file.relative_to(ROOT)}:{self.node.lineno}"
+        return f"{where}: {ast.unparse(self.node)} -> {self.replacement}"
+
 
 def changes(file: Path) -> Iterator[Change]:
     """Yield every possible mutation of the functions in a file."""
@@ -111,22 +115,27 @@ def detected_by(change: Change) -> str | None:
     """
     package = change.file.relative_to(ROOT).parts[1]
     with tempfile.TemporaryDirectory() as directory:
-        copy = Path(directory, "coord")
-        # The bytecode is copied, too. It stays valid for all files but the mutated one.
-        left_out = shutil.ignore_patterns(".*", "*.edn", "*.egg-info", "_build", "build")
-        shutil.copytree(ROOT, copy, ignore=left_out)
+        copy = copy_sources(Path(directory))
         (copy / change.file.relative_to(ROOT)).write_text(applied(change))
         for selection in selections(package):
             cases = ["-n2", *selection]
-            while by := _fails(copy, cases):
-                if not by.startswith("tests/") or (_fails(copy, [by]) and not _fails(ROOT, [by])):
+            while by := first_failure(copy, cases):
+                if not by.startswith("tests/") or (
+                    first_failure(copy, [by]) and not first_failure(ROOT, [by])
+                ):
                     return by
                 print(f"left out, since it fails for another reason: {by}", flush=True)
                 cases.append(f"--deselect={by}")
     return None
 
 
-def _fails(sources: Path, cases: list[str]) -> str:
+def copy_sources(directory: Path) -> Path:
+    """Copy the project into `directory`. The bytecode is included, and stays valid for unchanged files."""
+    left_out = shutil.ignore_patterns(".*", "*.edn", "*.egg-info", "_build", "build")
+    return shutil.copytree(ROOT, directory / "coord", ignore=left_out)
+
+
+def first_failure(sources: Path, cases: list[str], timeout: float = TIMEOUT_SECONDS) -> str:
     """Return the first test that fails, or whose fixture fails, or ""."""
     try:
         run = subprocess.run(
@@ -135,14 +144,15 @@ def _fails(sources: Path, cases: list[str]) -> str:
             env={**os.environ, "PYTHONPATH": str(sources)},  # child processes also import these sources
             capture_output=True,
             text=True,
-            timeout=TIMEOUT_SECONDS,
+            timeout=timeout,
             check=False,
         )
     except subprocess.TimeoutExpired:
         return "a test that waits forever"
-    report = r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$|^ImportError while loading (conftest)"
+    report = r"^(?:FAILED|ERROR) (\S.*?)(?: - .*)?$|^ImportError while loading (conftest)"
     failed = re.search(report, run.stdout + run.stderr, re.MULTILINE)
-    assert failed or run.returncode == 0, run.stdout[-1000:] + run.stderr[-1000:]
+    has_passed = run.returncode == 0 or "session-timeout" in run.stdout
+    assert failed or has_passed, run.stdout[-1000:] + run.stderr[-1000:]
     return failed[1] or failed[2] if failed else ""
 
 
@@ -162,12 +172,7 @@ def main() -> int:
     for change in rng.sample(every, arguments.count):
         by = detected_by(change)
         alive += by is None
-        where = f"{change.file.relative_to(ROOT)}:{change.node.lineno}"
-        what = f"{ast.unparse(change.node)} -> {change.replacement}"
-        print(
-            f"{'LIVES' if by is None else 'detected_by '} {where}: {what}; {by or 'no test fails'}",
-            flush=True,
-        )
+        print(f"{'LIVES' if by is None else 'detected_by '} {change}; {by or 'no test fails'}", flush=True)
     print(f"{arguments.count - alive} of {arguments.count} were seen")
     return int(2 * alive > arguments.count)
 

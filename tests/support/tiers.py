@@ -1,9 +1,9 @@
 """Keeps ``make test`` quick: samples large tables of cases, and reports the tests that have outgrown it.
 
-A test that needs a tenth of a second or more should have the marker ``slow``. The report, which only a run
-with ``--durations`` prints, begins well above that and never fails a run, because machines differ. It uses
-CPU time, which other load hardly changes. The time of a forked server is not included, because that is not a
-child of the test's process.
+A test that needs a tenth of a second or more should have the marker ``slow``, unless it is the only test of a
+safety rule. The report, which only a run with ``--durations`` prints, begins well above that and never fails
+a run, because machines differ. It uses CPU time, which other load hardly changes. The time of a forked server
+is not included, because that is not a child of the test's process.
 """
 
 from __future__ import annotations

@@ -27,3 +27,17 @@ async def lagging(member: EmbeddedServer) -> AsyncIterator[None]:
             yield
     finally:
         work_pending.set()
+
+
+@asynccontextmanager
+async def lagging_for(member: EmbeddedServer, seconds: float) -> AsyncIterator[None]:
+    """Like `lagging`, but the member catches up after `seconds`, so the block may wait for that."""
+
+    async def lag(task_status: trio.TaskStatus[None]) -> None:
+        async with lagging(member):
+            task_status.started()
+            await trio.sleep(seconds)
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(lag)
+        yield

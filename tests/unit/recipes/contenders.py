@@ -1,4 +1,4 @@
-"""Waits until a wait queue has the expected contenders, and expires a client's session."""
+"""Waits until a wait queue has the expected contenders, and ends a grant or a session from outside."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import trio
 
 import coord
 from coord import Client
-from recipes import ReadWriteLock
+from recipes import Grant, ReadWriteLock
 from tests.support.waiting import time_limit
 
 
@@ -53,6 +53,12 @@ async def outlast_outer_reader(
             await zk.delete(outer.path)
             await trio.sleep(0.3)  # time in which a wrong writer would enter
             assert not has_written()
+
+
+async def delete_unnoticed(zk: Client, grant: Grant) -> None:
+    """Delete the grant's znode as if the event were still on its way, so that the block is not cancelled."""
+    grant.watch_over(())
+    await zk.delete(grant.path)
 
 
 async def end_session(hosts: str, zk: Client) -> None:

@@ -330,7 +330,6 @@ async def test_a_timeout_releases_a_step_that_all_have_reached(zk: Client, far, 
     assert [await last.result(), await other.result()] == ["finished"] * 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["swallow_reply", "lose_request"])
 @pytest.mark.parametrize("is_last", [False, True])
 async def test_a_lost_request_or_reply_breaks_nothing(zk: Client, far, nursery, fault, is_last) -> None:

@@ -35,6 +35,7 @@ pytestmark = pytest.mark.usefixtures("autojump_clock")
 SCAN_SECONDS = Config().container_check_interval_ms / 1000 + 1
 SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="  # the password is "test"
 NO_CHILDREN = [ACL(Perms.ALL & ~Perms.CREATE, Id("world", "anyone"))]
+NO_ADMIN = [ACL(Perms.ALL & ~Perms.ADMIN, Id("world", "anyone"))]
 INSTANCE = ServiceInstance("web", "host", id="one")
 
 BLOCKS = {
@@ -152,6 +153,9 @@ async def test_a_server_without_containers_gets_a_persistent_parent(block, monke
         await use(block, world.zk, "/keys/key")
         assert await world.zk.exists("/keys/key")
         assert not world.server.server.replica.machine.tree.lifetimes
+        async with Lock(world.zk, "/locks/own", acl=NO_ADMIN):
+            acl, _ = await world.zk.get_acl("/locks/own")
+        assert list(acl) == NO_ADMIN
 
 
 async def test_a_client_closes_its_session_although_its_janitor_cannot_finish():

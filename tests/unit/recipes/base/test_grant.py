@@ -14,11 +14,12 @@ from coord.client.connection.host_provider import PAUSE_SECONDS_MAX
 from coord.recipes.base.grant import hold_grant
 from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.release import release_shared_name
+from coord.recipes.base.timeouts import WaitLimit
 from coord.wire.records import Op
 from recipes import Election, Grant, Lock, LockLost, ReadWriteLock
 from tests.support.proxy import open_proxy
 from tests.support.waiting import time_limit
-from tests.unit.recipes.contenders import end_session, until_waiting
+from tests.unit.recipes.contenders import delete_unnoticed, end_session, until_waiting
 from tests.unit.recipes.faults import TIMEOUT, open_world
 
 PATH = "/lock"
@@ -135,13 +136,12 @@ async def test_a_block_that_ends_normally_is_no_loss(autojump_clock: MockClock) 
         with pytest.raises(LockLost):
             async with Lock(member.zk, PATH) as grant:
                 gone.watch(grant)
-                await world.zk.delete(grant.path)  # by another client
+                await delete_unnoticed(world.zk, grant)
                 await world.settle()
-                assert gone.outcome is None  # this is not noticed until
-                with pytest.raises(LockLost):
-                    await grant.verify()
-                await world.settle()
-                assert gone.outcome is True
+                assert gone.outcome is None
+                await grant.verify()
+        await world.settle()
+        assert gone.outcome is True
 
 
 async def test_a_check_that_finds_the_znode_gone_ends_the_block(autojump_clock: MockClock) -> None:
@@ -229,6 +229,19 @@ async def test_releasing_a_name_reads_from_the_leader(hosts: str) -> None:
         assert [Op(op) for op in proxy.requests[-3:]] == [Op.SYNC, Op.EXISTS, Op.DELETE]
 
 
+async def test_the_timeout_also_limits_the_confirmation_of_the_session(autojump_clock, hosts) -> None:
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
+        _, stat = await zk.create_with_stat(PATH, ephemeral=True)
+        znode = OwnZnode(PATH, stat.czxid, zk.session.id)
+        proxy.close()
+        await trio.sleep(14)  # The last reply is now too old to confirm the session.
+        limit = WaitLimit.start(1)
+        with pytest.raises(trio.TooSlowError, match="was not granted"):
+            async with hold_grant(zk, znode, error=LockLost, what="lock", policy=Loss.DEADLINE, limit=limit):
+                pass
+        proxy.reopen()
+
+
 async def test_move_on_ends_the_block_without_an_error(zk: Client) -> None:
     async def verify(grant: Grant) -> None:
         await grant.verify()
@@ -239,13 +252,13 @@ async def test_move_on_ends_the_block_without_an_error(zk: Client) -> None:
 
     for notice in (verify, write):
         async with Lock(zk, PATH).acquire(on_loss="move_on") as grant:
-            await zk.delete(grant.path)
+            await delete_unnoticed(zk, grant)
             await notice(grant)
-            pytest.fail("it was noticed")
+            pytest.fail("the loss has not ended the block")
         assert grant.lost
     with pytest.raises(LockLost):  # the loss of another lock is an ordinary exception
         async with Lock(zk, PATH).acquire(on_loss="move_on"), Lock(zk, "/other") as other:
-            await zk.delete(other.path)
+            await delete_unnoticed(zk, other)
             await other.verify()
 
 

@@ -71,7 +71,6 @@ async def test_a_renewal_does_not_extend_the_session(hosts):
         assert trio.current_time() - began < 6
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_stopped", [False, True])
 async def test_a_hung_leader_is_replaced_and_campaigns_only_after_it_has_returned(zk, is_stopped):
     election = Election(zk, PATH)
@@ -93,7 +92,6 @@ async def test_a_hung_leader_is_replaced_and_campaigns_only_after_it_has_returne
     assert [start - starts[0] >= 20 for start in starts[1:]] == ([] if is_stopped else [True])
 
 
-@pytest.mark.slow
 async def test_a_renewal_from_a_thread_either_fails_or_keeps_the_znode(zk):
     """The clock passes the old limit after more and more steps of the event loop."""
     clock = trio.lowlevel.current_clock()

@@ -10,7 +10,7 @@ from coord import Client
 from recipes import CURATOR_LATCH, Contender, Election, Grant, LeadershipLost, LockLost
 from tests.support.proxy import open_proxy
 from tests.support.waiting import time_limit
-from tests.unit.recipes.contenders import end_session, until_waiting
+from tests.unit.recipes.contenders import delete_unnoticed, end_session, until_waiting
 
 PATH = "/service/leader"
 
@@ -186,7 +186,7 @@ async def test_observing_continues_after_the_observer_has_lost_its_session(hosts
 async def test_the_loss_of_another_leadership_is_an_ordinary_exception(zk: Client) -> None:
     async def lead(term: Grant) -> None:
         async with Election(zk, "/service/other").lead() as other:
-            await zk.delete(other.path)
+            await delete_unnoticed(zk, other)
             await other.verify()
 
     with time_limit("the error ends the election", 5), pytest.raises(LeadershipLost) as caught:
@@ -294,7 +294,6 @@ FAILURES: dict[str, tuple[Exception, bool]] = {
 }
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize(("failure", "ends_its_term_only"), FAILURES.values(), ids=FAILURES)
 async def test_with_again_it_continues_after_connection_failures(

@@ -33,7 +33,6 @@ from tests.unit.recipes.kafka.kafka_cluster import (
 )
 
 
-@pytest.mark.slow
 async def test_a_report_about_an_earlier_registration_is_refused(zk: Client) -> None:
     async with controlled(zk) as topics, broker(zk, 2) as leader:
         await topics.create("orders", {0: [1, 2]})

@@ -108,7 +108,6 @@ class ExpiryBeforeStep(trio.abc.Instrument):
             self.connector.dispatch()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("expiry", ["during a request", "between two requests"])
 async def test_a_broker_that_waits_for_its_endpoint_does_not_join_an_empty_server(expiry, autojump_clock):
     async def register():

@@ -302,7 +302,6 @@ async def test_many_partitions_move_at_once_and_a_move_can_be_reversed(zk: Clien
         assert (found.replicas, found.reassigning) == ({0: (2, 1), 1: (1,), 2: (2, 1)}, frozenset())
 
 
-@pytest.mark.slow
 async def test_stuck_moves_block_no_others_and_can_be_replaced_and_cancelled(
     zk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -335,7 +334,6 @@ async def test_a_move_that_makes_the_topic_too_large_is_dropped(
     assert "dropping the reassignment of the topic orders" in caplog.text
 
 
-@pytest.mark.slow
 async def test_preferred_leaders_are_elected_on_request(zk: Client) -> None:
     other = TopicPartition("orders", 1)
     async with controlled(zk, rebalance=False, assume_in_sync=True) as topics, broker(zk, 2):

@@ -138,7 +138,6 @@ async def test_a_batch_shrinks_to_the_size_limit_of_the_server():
 # -- the checks of each change --------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("delayed", [Op.SYNC, Op.MULTI], ids=["read", "write"])
 @pytest.mark.parametrize("event", ["new epoch", "recreation", "deletion"])
 async def test_a_lost_partition_is_left_out(zk, hosts, delayed, event):
@@ -161,7 +160,6 @@ async def test_a_lost_partition_is_left_out(zk, hosts, delayed, event):
             assert await stored_isrs(zk, keys) == [(1,), (1, 2), (1,)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("delayed", [Op.SYNC, Op.MULTI], ids=["read", "write"])
 @pytest.mark.parametrize("has_returned", [False, True])
 async def test_a_follower_that_has_stopped_is_not_added(zk, hosts, delayed, has_returned):

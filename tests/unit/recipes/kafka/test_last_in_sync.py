@@ -119,7 +119,6 @@ async def test_an_invalid_field_does_not_damage_the_state(zk, field):
     assert await winner(zk, ask_operator, 1, 2) == 1
 
 
-@pytest.mark.slow
 async def test_brokers_without_data_are_elected_in_the_order_of_the_replicas(zk):
     await fail_in_turn(zk, 1, 2, 3)
     async with broker(zk, 1), broker(zk, 2), controlled(zk, assume_in_sync=True, rebalance=False) as topics:

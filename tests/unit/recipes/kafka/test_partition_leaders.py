@@ -131,7 +131,6 @@ async def proxied(hosts: str) -> AsyncIterator[tuple[Proxy, Client]]:
         yield proxy, client
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 3])
 async def test_a_leaders_concurrent_change_is_not_overwritten(
     hosts: str, zk: Client, partitions: int

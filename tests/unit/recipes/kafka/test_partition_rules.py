@@ -17,6 +17,7 @@ from coord.recipes.kafka.partition_rules import (
     begin_reassignment,
     decide_state,
     end_reassignment,
+    end_unstarted_reassignment,
     first_eligible,
     first_state,
     origin_of,
@@ -60,6 +61,10 @@ def test_new_partitions_continue_the_assignment() -> None:
     all_at_once = assign([1, 2, 3], partitions=7, replication=2)
     later = assign([1, 2, 3], partitions=3, replication=2, first=4)
     assert later == {number: all_at_once[number] for number in (4, 5, 6)}
+
+
+def test_new_partitions_with_racks_are_numbered_from_the_first() -> None:
+    assert list(assign([1, 2], partitions=2, replication=2, racks={1: "a", 2: "b"}, first=5)) == [5, 6]
 
 
 def test_a_topic_needs_a_partition() -> None:
@@ -196,6 +201,11 @@ def test_leadership_follows_failing_and_returning_brokers() -> None:
     assert to_preferred(replicas, state, {1, 2, 3}, 2) is state
 
 
+def test_the_other_followers_stay_in_sync_during_a_controlled_shutdown() -> None:
+    state = PartitionState(1, 0, 1, (1, 2, 3))
+    assert before_shutdown((1, 2, 3), state, {1, 2, 3}, {1}, 1) == PartitionState(2, 1, 1, (2, 3))
+
+
 def test_a_controlled_shutdown() -> None:
     replicas, state = (1, 2), PartitionState(1, 0, 1, (1, 2))
     moved = before_shutdown(replicas, state, {1, 2}, {1}, 1)
@@ -263,6 +273,13 @@ def test_a_move_ends_when_all_the_new_replicas_are_in_sync() -> None:
     assert end_reassignment(record, 0, state, set(), 2) is None
     ended = TopicRecord({0: (3, 2), 1: (2, 1)}, topic_id="x")
     assert end_reassignment(record, 0, state, {2, 3}, 2) == (ended, PartitionState(3, 8, 2, (2, 3)))
+
+
+def test_the_move_of_a_partition_without_a_state_ends_only_if_it_is_cancelled() -> None:
+    record = TopicRecord({0: (1,)})
+    moving = begin_reassignment(record, 0, (2,))
+    assert end_unstarted_reassignment(moving, 0) is None
+    assert end_unstarted_reassignment(begin_reassignment(moving, 0, (1,)), 0) == record
 
 
 def test_a_move_can_be_replaced_or_reversed() -> None:

@@ -20,7 +20,7 @@ from coord.wire.records import Op
 from recipes import CURATOR, CURATOR_LATCH, KAZOO, Kind, Layout, Lock, LockLost, ReadWriteLock
 from tests.support.proxy import open_proxy
 from tests.support.waiting import time_limit, until
-from tests.unit.recipes.contenders import end_session, until_empty, until_waiting
+from tests.unit.recipes.contenders import delete_unnoticed, end_session, until_empty, until_waiting
 from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
 from tests.unit.recipes.lost_replies import lose_reply
 
@@ -102,7 +102,6 @@ async def test_pitfall_11_all_enter_in_order_and_readers_together(zk: Client, la
     assert await zk.children(PATH) == []
 
 
-@pytest.mark.slow
 async def test_many_readers_and_writers_at_once(hosts: str) -> None:
     readers = writers = most = 0
     tokens: list[int] = []
@@ -241,7 +240,7 @@ async def test_grants_that_cannot_be_downgraded(zk: Client) -> None:
                     pytest.fail("downgraded twice")
     with pytest.raises(LockLost):
         async with rw.write as grant:
-            await zk.delete(grant.path)
+            await delete_unnoticed(zk, grant)
             async with rw.downgrade(grant):
                 pytest.fail("nothing was left to downgrade")
     await zk.janitor.idle()

@@ -85,7 +85,7 @@ async def play(world: World, steps: list[Step], layout: Layout) -> None:
         nursery.cancel_scope.cancel()
 
 
-ACTIONS = ("join", "join", "leave", "update", EXPIRE, *FAULTS)
+ACTIONS = ("join", "join", "update", "update", "leave", EXPIRE, *FAULTS)
 
 
 @stateful(*ACTIONS, members=3, examples=12)

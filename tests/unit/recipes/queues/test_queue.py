@@ -30,7 +30,7 @@ from recipes import (
 )
 from tests.support.proxy import open_proxy
 from tests.support.waiting import time_limit, until
-from tests.unit.recipes.contenders import end_session, until_waiting
+from tests.unit.recipes.contenders import delete_unnoticed, end_session, until_waiting
 from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
 
 PATH = "/tasks"
@@ -439,7 +439,7 @@ async def test_a_fenced_write_does_not_consume_the_item(zk: Client) -> None:
             async with item.transaction() as transaction:
                 transaction.create("/step")
             await item.verify()
-            await zk.delete(f"{TAKEN}/{item.name}")
+            await delete_unnoticed(zk, item._grant)
             async with item.transaction() as transaction:
                 transaction.create("/step2")
     assert await zk.exists("/step2") is None

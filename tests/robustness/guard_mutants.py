@@ -45,8 +45,8 @@ def dropped_guards(file: Path) -> Iterator[Change]:
                     yield Change(file, node, "pass")
             case ast.Call(ast.Attribute(attr="check"), [_, version]):
                 yield Change(file, version, "-1")
-            case ast.keyword(name, value) if name in WITHOUT_GUARD:
-                yield Change(file, value, WITHOUT_GUARD[name])
+            case ast.keyword(name) if name in WITHOUT_GUARD:
+                yield Change(file, node, f"{name}={WITHOUT_GUARD[name]}")
 
 
 def dropped_options(file: Path) -> Iterator[Change]:
@@ -136,27 +136,37 @@ def _replace_module(file: Path, text: str) -> None:
     Path(cache_from_source(file)).unlink(missing_ok=True)
 
 
+def _recipe_module(text: str) -> Path:
+    file = Path(text).resolve()
+    if file not in (ROOT / "coord" / "recipes").rglob("*.py"):
+        raise argparse.ArgumentTypeError(f"expected a Python file below coord/recipes, got {text}")
+    return file
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         prog="python -m tests.robustness.guard_mutants", description=__doc__.split("\n")[0]
     )
-    parser.add_argument("modules", nargs="+", type=Path, help="files below coord/recipes")
+    parser.add_argument("modules", nargs="+", type=_recipe_module, help="files below coord/recipes")
     parser.add_argument("--conditions", type=int, default=0, help="how many conditions to weaken")
     parser.add_argument("--seed", type=int, default=0, help="selects those conditions")
     arguments = parser.parse_args()
-    files = [module.resolve(strict=True) for module in arguments.modules]
+    if arguments.conditions < 0:
+        parser.error(f"--conditions must be at least 0, got {arguments.conditions}")
+    files = arguments.modules
     mutants = [change for file in files for change in (*dropped_guards(file), *dropped_options(file))]
     conditions = [change for file in files for change in weakened_conditions(file)]
     mutants += random.Random(arguments.seed).sample(conditions, min(arguments.conditions, len(conditions)))
     survivors = 0
     with tempfile.TemporaryDirectory() as directory:
         sources = copy_sources(Path(directory).resolve())
+        print("measuring which tests execute each line, which takes a few minutes", flush=True)
         coverage = measure_coverage(sources)
         for change in mutants:
             contexts = coverage.contexts_by_lineno(str(sources / change.file.relative_to(ROOT)))
             test = detected_by(change, covering_tests(contexts, change), sources)
             survivors += not test
-            print(f"{change}; {test or 'SURVIVES'}", flush=True)
+            print(f"{change}; detected by {test}" if test else f"{change}; SURVIVES", flush=True)
     print(f"{survivors} of {len(mutants)} mutants have survived")
 
 

@@ -50,7 +50,7 @@ OPPOSITES: Final[dict[type[ast.cmpop], str]] = {
 
 class Change(NamedTuple):
     file: Path
-    node: ast.expr | ast.stmt
+    node: ast.expr | ast.stmt | ast.keyword
     replacement: str
     """The source text that replaces the node."""
 

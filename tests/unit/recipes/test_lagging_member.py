@@ -5,7 +5,7 @@ import trio
 
 from recipes import Barrier, BrokerRegistry, CyclicBarrier, LayoutConflict, Lock, LockLost, MemberNameTaken
 from tests.support.ensemble.lag import lagging_for
-from tests.support.waiting import until
+from tests.support.waiting import time_limit
 from tests.unit.recipes.barriers.test_double_barrier import Member, until_members
 from tests.unit.recipes.contenders import delete_unnoticed
 from tests.unit.recipes.kafka.kafka_cluster import broker
@@ -52,12 +52,13 @@ async def test_a_named_member_replaces_one_that_has_just_arrived():
             earlier = Member(zk, nursery, 3, name="a")
             await until_members(zk, 2)
             Member(own, nursery, 3, name="a")
-        await until(earlier.through.is_set)
+        with time_limit("the earlier member has been replaced", 5):
+            await earlier.through.wait()
         assert isinstance(earlier.error, MemberNameTaken)
         nursery.cancel_scope.cancel()
 
 
-async def test_a_cyclic_barrier_notices_a_double_barrier_that_was_just_entered():
+async def test_a_cyclic_barrier_notices_a_foreign_member_that_has_just_arrived():
     async with on_a_follower() as (zk, follower, own), lagging_for(follower, LAG_SECONDS):
         await zk.create("/round/member-0", ephemeral=True, make_parents=True)
         with pytest.raises(LayoutConflict):
@@ -72,7 +73,7 @@ async def test_a_broker_id_that_was_just_given_up_is_not_refused():
             await trio.sleep(LAG_SECONDS / 2)
 
     async def lag_later():
-        await trio.sleep(LAG_SECONDS / 4)  # Its registration has been refused, and the successor waits.
+        await trio.sleep(LAG_SECONDS / 4)  # The successor now waits for the broker id.
         async with lagging_for(follower, LAG_SECONDS):
             pass
 

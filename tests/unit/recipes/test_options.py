@@ -187,7 +187,7 @@ async def test_a_nested_read_lock_has_its_data(zk):
 
 
 async def test_a_request_for_a_locks_release_replaces_its_data(zk):
-    """Curator's holders compare all of the data."""
+    """Curator's holder notices the request only if its znode has no other data."""
     async with Lock(zk, PATH, b"host7") as grant:
         await Lock(zk, PATH).request_release()
         assert (await zk.get(grant.path))[0] == b"__REVOKE__"

@@ -66,7 +66,7 @@ async def test_the_last_member_waits_for_one_that_has_just_joined(hosts, zk):
         late.finish.set()
 
 
-async def test_a_member_whose_first_znode_was_in_a_round_does_not_wait_for_another(hosts, zk):
+async def test_a_member_that_has_missed_its_round_after_a_lost_reply_raises(hosts, zk):
     async with behind_proxy(hosts) as (proxy, own), trio.open_nursery() as nursery:
         await zk.ensure_path(PATH)
         proxy.swallow_reply(Op.CREATE2, then_closed=True)

@@ -11,7 +11,7 @@ import coord
 from coord import Client
 from coord.testing import embedded_server
 from recipes import Lock, LockLost, MultiLock, ReadWriteLock
-from tests.support.waiting import time_limit
+from tests.support.waiting import time_limit, until
 
 A, B, C = "/accounts/a", "/accounts/b", "/accounts/c"
 
@@ -79,3 +79,21 @@ async def test_one_path_in_two_ensembles(hosts: str, zk: Client) -> None:
     ):
         assert await zk.exists(grants[0].path)
         assert await other.exists(grants[1].path)
+
+
+async def test_processes_that_list_two_ensembles_differently_do_not_deadlock(zk: Client) -> None:
+    async def hold_both(first: Client, second: Client) -> None:
+        async with MultiLock(Lock(first, A), Lock(second, A)) as grants:
+            held.append(grants)
+
+    async def do_both_wait() -> bool:
+        return len(await zk.children(A)) + len(await other.children(A)) == 4
+
+    held = []
+    async with embedded_server(tick_time=1.0) as west, coord.connect(west.connect_string) as other:
+        with time_limit("both have held the locks", 10):
+            async with trio.open_nursery() as nursery, Lock(zk, A), Lock(other, A):
+                nursery.start_soon(hold_both, zk, other)
+                nursery.start_soon(hold_both, other, zk)
+                await until(do_both_wait)
+    assert len(held) == 2

@@ -82,6 +82,7 @@ RECIPES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("recipe", RECIPES)
 async def test_a_waiter_that_moves_after_its_event_sees_the_write_that_it_waited_for(recipe):
     precede, follow = RECIPES[recipe]

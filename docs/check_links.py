@@ -1,7 +1,7 @@
 """Checks the links of the built site, without using the network.
 
-Every internal link, anchor, image, style sheet and script must exist. External links are only checked for
-their syntax: http or https, a host, and no spaces.
+Every internal link, anchor, image, style sheet and script must exist, and none may be a Markdown file.
+External links are only checked for their syntax: http or https, a host, and no spaces.
 
 Synopsis::
 
@@ -70,6 +70,8 @@ def _problem(file: Path, link: str, pages: dict[Path, Page], external: set[str])
     target = (file.parent / unquote(parts.path)).resolve() if parts.path else file.resolve()
     if not target.is_file():
         return "no such file"
+    if target.suffix == ".md":
+        return "downloads a Markdown file instead of showing a page"
     if parts.fragment and target in pages and unquote(parts.fragment) not in pages[target].ids:
         return "no such anchor"
     return ""

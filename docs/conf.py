@@ -22,7 +22,6 @@ extensions = [
     "myst_parser",
     "sphinx.ext.autodoc",
     "docs.extensions.api",
-    "docs.extensions.benchmark_links",
     "docs.extensions.drawings",
     "docs.extensions.names",
     "docs.extensions.not_run",

@@ -28,7 +28,7 @@ FILES: Final = {"Three members": "server-3.json", "One server": "server-1.json"}
 TLS_FILE: Final = "server-tls.json"
 DOCUMENTS: Final = (BENCHMARKS.parent / "docs" / "explanation" / "performance.md",)
 """The pages that contain the tables of `FILES`."""
-TLS_DOCUMENTS: Final = (BENCHMARKS / "server.md",)
+TLS_DOCUMENTS: Final = (BENCHMARKS.parent / "docs" / "benchmarks" / "server.md",)
 """The pages that contain the tables of `TLS_FILE`."""
 
 

@@ -30,6 +30,7 @@ _FOOTPRINT: Final = {
     "memory_bytes": "memory",
     "failover_seconds": "failover time",
 }
+_WITHOUT_TLS: Final = "Without TLS"
 _BOOTSTRAP_WAIT: Final = (
     f" (a new coord ensemble waits for {PEER_WAIT_MS / 1000:g} s on purpose, but a restarted one does not)"
 )
@@ -51,7 +52,7 @@ def cold_rows(data: Data) -> list[str]:
 
 def by_encryption(data: Data) -> dict[str, Data]:
     """Divide a run with `--tls` into two, by heading: its plain rows, and those with TLS."""
-    return {"Without TLS": _rows(data, encrypted=False), "With TLS": _rows(data, encrypted=True)}
+    return {_WITHOUT_TLS: _rows(data, encrypted=False), "With TLS": _rows(data, encrypted=True)}
 
 
 def _rows(data: Data, *, encrypted: bool) -> Data:
@@ -119,12 +120,14 @@ def _compilation(runs: Mapping[str, Data]) -> str:
 
 def _table(heading: str, data: Data) -> str:
     sides = list(data["sides"].values())
-    columns = [f"{heading}, operations per second", *(Flavour(kind).full_name for kind in data["sides"])]
+    has_rates = heading != _WITHOUT_TLS or len(sides) == 1  # those rates stand on another page
+    names = [Flavour(kind).full_name for kind in data["sides"]]
+    columns = [f"{heading}, operations per second", *names] if has_rates else [heading]
     if len(sides) > 1:
         columns += ["Throughput ratio", "p99 latency ratio"]
     lines = [columns, ["---", *["---:"] * (len(columns) - 1)]]
     for title in sides[0]["rates"]:
-        cells = [f"{median(side['rates'][title]):,.0f}" for side in sides]
+        cells = [f"{median(side['rates'][title]):,.0f}" for side in sides] if has_rates else []
         if len(sides) > 1:
             cells += [f"{_ratio(sides, figure, title):.2f}" for figure in ("rates", "p99_us")]
         lines.append([title, *cells])

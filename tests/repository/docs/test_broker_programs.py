@@ -11,15 +11,12 @@ import pytest
 
 from tests.support.waiting import WAIT_SECONDS
 
-HOWTO = Path(__file__).parents[3] / "docs" / "howto"
-PAGES = (HOWTO / "brokers.md").read_text() + (HOWTO / "replication.md").read_text()
-PROGRAMS = dict(re.findall(r"\*\*`(\w+\.py)`\*\*\n\n```python\n(.*?)```", PAGES, re.DOTALL))
+PAGE = (Path(__file__).parents[3] / "docs" / "howto" / "brokers.md").read_text()
+PROGRAMS = dict(re.findall(r"\*\*`(\w+\.py)`\*\*\n\n```python\n(.*?)```", PAGE, re.DOTALL))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "name", ["broker.py", "broker_threads.py", "broker_asyncio.py", "threaded_broker.py"]
-)
+@pytest.mark.parametrize("name", ["broker.py", "broker_threads.py", "broker_asyncio.py"])
 def test_a_broker_ends_on_sigterm_before_it_has_connected(name: str, tmp_path: Path) -> None:
     assert "127.0.0.1:2181" in PROGRAMS[name]
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -45,7 +45,7 @@ from tests.support.extent import NIGHTLY, nightly_only
 from tests.support.servers import Flavour, ServerProcess
 from tests.support.tools import require_module
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).resolve().parents[3]
 DOCS = ROOT / "docs"
 PAGES = sorted(file for file in DOCS.rglob("*.md") if "_build" not in file.parts)
 DESIGN_INDEX = DOCS / "design" / "index.md"
@@ -314,7 +314,7 @@ def test_a_table_of_contents_matches_its_toctrees(index: Path) -> None:
     entries = entries_of(index)
     listed = [page for _, page in entries]
     toctrees = "".join(block.text for block in blocks(text) if block.language == "{toctree}")
-    assert listed == [index.parent / f"{name}.md" for name in toctrees.split() if "*" not in name]
+    assert listed == [(index.parent / f"{name}.md").resolve() for name in toctrees.split() if "*" not in name]
 
     for title, page in entries:
         assert page == DESIGN_INDEX or f"# {title}" in text_of(page).splitlines(), page
@@ -328,7 +328,7 @@ def test_the_tables_of_contents_list_every_page_once() -> None:
 def entries_of(index: Path) -> list[tuple[str, Path]]:
     """Return the title and the page of each entry in a table of contents."""
     links = re.findall(r"^- \[(.+)\]\((\S+\.md)\)$", text_of(index), re.MULTILINE)
-    return [(title, index.parent / target) for title, target in links]
+    return [(title, (index.parent / target).resolve()) for title, target in links]
 
 
 def pages_from(page: Path) -> Iterator[Path]:
@@ -433,6 +433,12 @@ def test_a_broken_link_is_found(tmp_path: Path) -> None:
         "not of the form http(s)://host/path",
     ]
     assert external == {"http:x"}
+
+
+def test_a_link_to_a_markdown_file_is_found(tmp_path: Path) -> None:
+    (tmp_path / "a.html").write_text('<a href="b.md"></a>')
+    (tmp_path / "b.md").write_text("# A page that is not part of the site")
+    assert check(tmp_path)[0] == ["a.html:1: b.md: downloads a Markdown file instead of showing a page"]
 
 
 # -- drawings -------------------------------------------------------------------------------------------

@@ -106,9 +106,15 @@ def covering_tests(contexts_by_line: dict[int, list[str]], change: Change) -> li
     mentions the changed name most often."""
     contexts = contexts_by_line.get(change.node.lineno, ())
     tests = {context.rpartition("|")[0] for context in contexts if context}
-    name = re.findall(r"[a-z]\w*|$", ast.unparse(change.node).rpartition(".")[2])[0]
+    name = _changed_name(change)
     mentions = {file: (ROOT / file).read_text().count(name) for file in set(map(_file_of, tests))}
     return sorted(tests, key=lambda test: (-mentions[_file_of(test)], test))
+
+
+def _changed_name(change: Change) -> str:
+    """Return the first name after the last dot, such as ``policy`` for ``self._policy``, or ""."""
+    found = re.search(r"[a-z]\w*", ast.unparse(change.node).rpartition(".")[2])
+    return found[0] if found else ""
 
 
 def _file_of(test: str) -> str:

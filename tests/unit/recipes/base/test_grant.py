@@ -139,7 +139,8 @@ async def test_a_block_that_ends_normally_is_no_loss(autojump_clock: MockClock) 
                 await delete_unnoticed(world.zk, grant)
                 await world.settle()
                 assert gone.outcome is None
-                await grant.verify()
+                with pytest.raises(LockLost):
+                    await grant.verify()
         await world.settle()
         assert gone.outcome is True
 

@@ -86,7 +86,7 @@ async def test_processes_that_list_two_ensembles_differently_do_not_deadlock(zk:
         async with MultiLock(Lock(first, A), Lock(second, A)) as grants:
             held.append(grants)
 
-    async def do_both_wait() -> bool:
+    async def are_both_waiting() -> bool:
         return len(await zk.children(A)) + len(await other.children(A)) == 4
 
     held = []
@@ -95,5 +95,5 @@ async def test_processes_that_list_two_ensembles_differently_do_not_deadlock(zk:
             async with trio.open_nursery() as nursery, Lock(zk, A), Lock(other, A):
                 nursery.start_soon(hold_both, zk, other)
                 nursery.start_soon(hold_both, other, zk)
-                await until(do_both_wait)
+                await until(are_both_waiting)
     assert len(held) == 2

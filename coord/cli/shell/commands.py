@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import redirect_stdout
 from copy import copy
 from dataclasses import dataclass, field
+from io import StringIO
 from itertools import takewhile
 from typing import Concatenate, Final, ParamSpec, Protocol, cast
 
@@ -103,7 +105,8 @@ def without_json_option(words: Sequence[str]) -> Sequence[str]:
 def is_read(words: Sequence[str]) -> bool:
     """Whether the line is a valid command that changes neither a server nor the shell."""
     try:
-        job = parse(without_json_option(words), COMMANDS)
+        with redirect_stdout(StringIO()):  # click would print the help for a line with `--help`
+            job = parse(without_json_option(words), COMMANDS)
     except (click.ClickException, CoordError, ValueError):
         return False
     return job is not None and not job.writes and (job.needs is not Needs.SHELL or job.command is _history)

@@ -75,6 +75,7 @@ def test_a_verdict_is_kept_and_another_read_ends_quietly(line, status, ok, unrea
         ("leader /free", 1, False),
         ("ls /\nleader /free", 1, True),
         ("ls /\nls --help", 0, False),
+        ("multi\nls --help", 2, False),
         ("export /\ncreate /later", 1, True),
         ("ls /\nmulti\ncreate /later\ncommit", 1, True),
         ("ls /\nbackup file", 1, True),

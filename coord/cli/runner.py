@@ -23,7 +23,7 @@ import trio
 import coord
 from coord.cli.credentials import using_credentials
 from coord.cli.job import ExitWith, Job, Needs
-from coord.cli.output import OutputClosed, OutputFailed, Printer, print_warning
+from coord.cli.output import OutputClosed, OutputFailed, Printer
 from coord.client.environment import Credentials
 from coord.errors import (
     AuthFailed,
@@ -41,7 +41,6 @@ from coord.tools.results import escape_controls
 from coord.tools.tls import using_tls
 from coord.wire.records import ACL, QuickDataclass
 
-CONNECTED_STATES: Final = (coord.SessionState.CONNECTED, coord.SessionState.CONNECTED_READ_ONLY)
 SESSION_SECONDS: Final = 10.0
 HINT_DELAY_SECONDS: Final = 0.5
 """After this time without a connection, a user at a terminal is told the reason."""
@@ -156,8 +155,6 @@ class Execution:
         failure: Exception | None = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._end_if_disconnected, zk)
-            if "kerberos" in dict(self.target.auth):
-                nursery.start_soon(self._report_outages, zk)
             try:
                 code = await self.job.run(zk, self.out)
             except Exception as error:
@@ -169,26 +166,14 @@ class Execution:
 
     async def _end_if_disconnected(self, zk: coord.Client) -> None:
         """End the job if it is disconnected for longer than the time limit while it reports progress."""
+        ready = (coord.SessionState.CONNECTED, coord.SessionState.CONNECTED_READ_ONLY)
         while True:
-            await self._wait_for_long_outage(zk)
+            await zk.session.state.wait_value(lambda state: state not in ready)
+            with trio.move_on_after(self.target.seconds):
+                await zk.session.state.wait_value(lambda state: state in ready)
+                continue
             if self.out.is_reporting_progress:
                 self._end(self._timeout_error())
-                return
-
-    async def _report_outages(self, zk: coord.Client) -> None:
-        """Print the reason for each long outage, because a refused Kerberos ticket raises no error."""
-        while True:
-            await self._wait_for_long_outage(zk)
-            print_warning(escape_controls(f"no connection to {zk.session.outage or zk.hosts}"))
-            await zk.session.state.wait_value(lambda state: state in CONNECTED_STATES)
-
-    async def _wait_for_long_outage(self, zk: coord.Client) -> None:
-        """Wait until the client has been disconnected for longer than the time limit."""
-        while True:
-            await zk.session.state.wait_value(lambda state: state not in CONNECTED_STATES)
-            with trio.move_on_after(self.target.seconds) as limit:
-                await zk.session.state.wait_value(lambda state: state in CONNECTED_STATES)
-            if limit.cancelled_caught:
                 return
 
     async def _end_on_a_signal(self, task_status: trio.TaskStatus[None]) -> None:

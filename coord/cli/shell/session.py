@@ -17,7 +17,6 @@ import trio
 
 import coord
 from coord import ACL, Client, CoordError, Events, NoWatcher, Resynced, SessionState, Watch
-from coord.cli.runner import CONNECTED_STATES
 from coord.cli.shell.readers import Severity
 from coord.client.environment import Credentials
 from coord.tools.results import EventResult, Message, Result
@@ -25,6 +24,8 @@ from coord.tools.tls import current_tls
 from coord.wire.records import in_hex
 
 Auth = Sequence[tuple[str, bytes | str]]
+
+CONNECTED = (SessionState.CONNECTED, SessionState.CONNECTED_READ_ONLY)
 
 
 class NotConnected(coord.CoordError):
@@ -136,7 +137,7 @@ class ShellSession:
     @property
     def connected(self) -> Client | None:
         client = self._client
-        return client if client is not None and client.session.state.value in CONNECTED_STATES else None
+        return client if client is not None and client.session.state.value in CONNECTED else None
 
     def status(self) -> Status:
         client = self._client
@@ -183,7 +184,7 @@ class ShellSession:
             if state is SessionState.SUSPENDED:
                 self._notify(f"connection lost; session {name} may still be alive", Severity.WARNING)
                 lost = True
-            elif state in CONNECTED_STATES and session.generation != generation:
+            elif state in CONNECTED and session.generation != generation:
                 gone = "its ephemeral znodes and one-shot watches are gone"
                 self._notify(
                     f"session {name} has expired: {gone}; {_connected_message(client)}", Severity.WARNING
@@ -191,7 +192,7 @@ class ShellSession:
                 generation = session.generation
                 name = in_hex(session.id)
                 lost = False
-            elif state in CONNECTED_STATES and lost:
+            elif state in CONNECTED and lost:
                 self._notify(_connected_message(client), Severity.INFO)
                 lost = False
             state = await session.state.wait_value(partial(is_not, state))

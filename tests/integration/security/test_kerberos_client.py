@@ -244,31 +244,6 @@ async def test_a_later_refusal_ends_only_the_session(sasl, tmp_path, caplog, opt
         assert zk.session.id != first_session
 
 
-async def test_a_waiting_command_reports_a_lasting_refusal(server, tmp_path):
-    command = [sys.executable, "-m", "coord", "--server", server.connect_string]
-    command += ["--auth", f"kerberos:{SERVER}", "lock", "/lock", "--", "touch", tmp_path / "ran"]
-    errors = tmp_path / "errors"
-
-    async def run_command():
-        with errors.open("w") as file:
-            await trio.run_process(command, stderr=file)
-
-    async def has_waiter():
-        return len(await zk.children("/lock")) == 2
-
-    with time_limit("the command has reported the refusal, and has run"):
-        async with coord.connect(server.connect_string, timeout=60) as zk, trio.open_nursery() as nursery:
-            async with Lock(zk, "/lock"):
-                nursery.start_soon(run_command)
-                await until(has_waiter)
-                keytab = rotate_server_key(tmp_path)
-                server.drop_connections()
-                await until(lambda: "refused" in errors.read_text())
-            keytab.replace(tmp_path / "server")
-    assert (tmp_path / "ran").exists()
-    assert errors.read_text().count("refused") == 1
-
-
 async def test_threads_and_asyncio_outlive_a_refusal(server, tmp_path):
     program = f"""
 import asyncio, coord.aio, coord.blocking

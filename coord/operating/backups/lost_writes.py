@@ -4,12 +4,16 @@ The evidence is the same as for a starting server: a gap or a corrupt record aft
 a corrupt snapshot beyond the end of the log, and the file `extent`. A member that has found such a loss has
 moved the evidence away, so its own record of the loss counts, too. Damage in older files is ignored.
 
+A member may also have recorded that its intact disk is an old copy. That causes only a warning, because an
+operator reads such a disk on purpose to repair a split brain.
+
 Nothing is replayed or changed, and a server may write to the directory at the same time.
 """
 
 from __future__ import annotations
 
 import shlex
+import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -24,7 +28,7 @@ from coord.operating.backups.archive_reader import (
     retry_after_purge,
     zxid_of,
 )
-from coord.server.disk.recovering_voter import recorded_data_loss
+from coord.server.disk.recovering_voter import VoteLoss, recorded_data_loss, recorded_vote_loss
 from coord.storage import snapshots
 from coord.storage.damaged_log import require_extent
 from coord.storage.files import StorageDamaged, UnknownFormat
@@ -47,9 +51,9 @@ class WritesLost(CoordError):
         super().__init__(f"{evidence}; {self.advice}")
 
 
-def require_no_lost_writes(path: Path) -> int:
-    """Return the last zxid in the directory, or 0 if its log is in a dataLogDir. Raises `WritesLost`,
-    `DataNotFound`, `UnknownFormat` and `StorageFailed`."""
+def require_no_lost_writes(path: Path, command: str) -> int:
+    """Return the last zxid in the directory, or 0 if its log is in a dataLogDir. A warning begins with
+    `command`. Raises `WritesLost`, `DataNotFound`, `UnknownFormat` and `StorageFailed`."""
     coord_dir = coord_directory_in(path)
     if lacks_log(coord_dir):
         return 0
@@ -61,7 +65,9 @@ def require_no_lost_writes(path: Path) -> int:
     except StorageDamaged as damage:
         raise WritesLost(path, reached, damage) from None
     if loss := recorded_data_loss(coord_dir):
-        raise WritesLost(path, reached, CoordError(loss))
+        if recorded_vote_loss(coord_dir) == VoteLoss.DAMAGED.value:
+            raise WritesLost(path, reached, CoordError(loss))
+        print(f"{command}: warning: {loss}; for the latest data, use another member", file=sys.stderr)
     return reached
 
 

@@ -205,7 +205,7 @@ class Inspector:
 
     def _lost_writes(self, directory: Path) -> None:
         try:
-            require_no_lost_writes(directory)
+            require_no_lost_writes(directory, "coord inspect")
         except WritesLost as lost:
             self.report_damage(lost.evidence)
             print(f"coord inspect: {lost.advice}", file=sys.stderr)

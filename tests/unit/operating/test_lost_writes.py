@@ -10,11 +10,12 @@ import pytest
 
 from coord.__main__ import main
 from coord.config.loading import load_config
+from coord.server.disk.recovering_voter import VoteLoss, record_vote_loss
 from coord.server.disk.recovery import recover
 from coord.storage import segments
 from coord.storage.files import StorageDamaged
 from coord.storage.log import Log
-from coord.storage.metadata_files import save_extent
+from coord.storage.metadata_files import SavedEpochs, save_epochs, save_extent
 from tests.unit.operating.backups import a_backup
 from tests.unit.operating.test_rollback import clock  # noqa: F401 (a fixture)
 from tests.unit.operating.test_salvage import alone, second_of_three, write_segments
@@ -133,6 +134,18 @@ def test_a_loss_is_still_reported_after_a_member_has_repaired_its_disk(log_files
         assert recovered.peer.epochs.recovering
     assert statuses() == [1] * len(COMMANDS)
     assert statuses(["salvage zoo.cfg --write", "inspect data"]) == [0, 0]
+
+
+@pytest.mark.parametrize("loss", [VoteLoss.RESTORED, VoteLoss.STALE])
+def test_the_stale_side_of_a_split_brain_can_be_inspected_and_rescued(disk, tmp_path, capsys, loss):
+    record_vote_loss(tmp_path / "data/coord", loss)
+    save_epochs(tmp_path / "data/coord", SavedEpochs(1, 1, recovering=True))
+    for command in COMMANDS[:3]:
+        assert main(command.split()) == 0
+        assert loss.value in capsys.readouterr().err
+    assert statuses(COMMANDS[3:]) == [1, 1]
+    disk[-1].unlink()
+    assert statuses(["inspect data"]) == [1]
 
 
 def test_records_that_arrive_during_a_scan_are_no_damage(tmp_path, monkeypatch):

@@ -12,8 +12,8 @@ Nothing is replayed or changed, and a server may write to the directory at the s
 
 from __future__ import annotations
 
+import os
 import shlex
-import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -67,7 +67,9 @@ def require_no_lost_writes(path: Path, command: str) -> int:
     if loss := recorded_data_loss(coord_dir):
         if recorded_vote_loss(coord_dir) == VoteLoss.DAMAGED.value:
             raise WritesLost(path, reached, CoordError(loss))
-        print(f"{command}: warning: {loss}; for the latest data, use another member", file=sys.stderr)
+        warning = f"{command}: warning: {loss}; for the latest data, use another member\n"
+        with suppress(OSError):  # A failed write to `sys.stderr` would fail again at exit.
+            os.write(2, os.fsencode(warning))
     return reached
 
 

@@ -7,8 +7,12 @@ import sys
 
 import pytest
 
+from coord.server.disk.recovering_voter import VoteLoss
 from tests.support.waiting import WAIT_SECONDS
 from tests.unit.operating.backups import a_backup
+from tests.unit.operating.test_lost_writes import mark_as_old_copy
+from tests.unit.operating.test_salvage import write_segments
+from tests.unit.storage.test_scenarios import zxids
 
 pytestmark = pytest.mark.slow
 
@@ -108,6 +112,15 @@ def test_a_warning_that_nobody_reads_does_not_stop_the_command(line, command, cl
     done = subprocess.run([*command, *line], stdout=subprocess.PIPE, stderr=closed_pipe, timeout=WAIT_SECONDS)
     assert done.returncode == 0
     assert done.stdout
+
+
+def test_a_warning_that_nobody_reads_does_not_stop_a_restore(closed_pipe, tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    write_segments(tmp_path, zxids(1, 1, 3))
+    mark_as_old_copy(tmp_path / "data/coord", VoteLoss.STALE)
+    restore = [sys.executable, "-m", "coord", "restore", "data"]
+    done = subprocess.run(restore, cwd=tmp_path, stderr=closed_pipe, timeout=WAIT_SECONDS)
+    assert done.returncode == 0
 
 
 def test_a_watch_event_ends_a_script_that_waits_for_input(unread):

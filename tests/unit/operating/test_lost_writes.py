@@ -52,6 +52,11 @@ def statuses(commands=COMMANDS):
     return [main(command.split()) for command in commands]
 
 
+def mark_as_old_copy(coord_dir, loss):
+    record_vote_loss(coord_dir, loss)
+    save_epochs(coord_dir, SavedEpochs(1, 1, recovering=True))
+
+
 def flip_a_bit(path, offset):
     data = bytearray(path.read_bytes())
     data[offset] ^= 1
@@ -137,12 +142,11 @@ def test_a_loss_is_still_reported_after_a_member_has_repaired_its_disk(log_files
 
 
 @pytest.mark.parametrize("loss", [VoteLoss.RESTORED, VoteLoss.STALE])
-def test_the_stale_side_of_a_split_brain_can_be_inspected_and_rescued(disk, tmp_path, capsys, loss):
-    record_vote_loss(tmp_path / "data/coord", loss)
-    save_epochs(tmp_path / "data/coord", SavedEpochs(1, 1, recovering=True))
+def test_the_stale_side_of_a_split_brain_can_be_inspected_and_rescued(disk, tmp_path, capfd, loss):
+    mark_as_old_copy(tmp_path / "data/coord", loss)
     for command in COMMANDS[:3]:
         assert main(command.split()) == 0
-        assert loss.value in capsys.readouterr().err
+        assert loss.value in capfd.readouterr().err
     assert statuses(COMMANDS[3:]) == [1, 1]
     disk[-1].unlink()
     assert statuses(["inspect data"]) == [1]

@@ -67,10 +67,14 @@ def require_no_lost_writes(path: Path, command: str) -> int:
     if loss := recorded_data_loss(coord_dir):
         if recorded_vote_loss(coord_dir) == VoteLoss.DAMAGED.value:
             raise WritesLost(path, reached, CoordError(loss))
-        warning = f"{command}: warning: {loss}; for the latest data, use another member\n"
-        with suppress(OSError):  # A failed write to `sys.stderr` would fail again at exit.
-            os.write(2, os.fsencode(warning))
+        print_remark(f"{command}: warning: {loss}; for the latest data, use another member")
     return reached
+
+
+def print_remark(line: str) -> None:
+    """Print on standard error. The command continues even if that fails."""
+    with suppress(OSError):  # A failed write to `sys.stderr` would fail again at exit.
+        os.write(2, os.fsencode(f"{line}\n"))
 
 
 def _extent_if_valid(coord_dir: Path) -> int:

@@ -25,7 +25,7 @@ from coord.operating.backups.archive_reader import (
     lacks_log,
     read_batches,
 )
-from coord.operating.backups.lost_writes import WritesLost, require_no_lost_writes
+from coord.operating.backups.lost_writes import WritesLost, print_remark, require_no_lost_writes
 from coord.replica.audit import digest_names, names_of
 from coord.replica.request_parts import parts_of
 from coord.state.snapshot_codec import SnapshotScanner
@@ -208,7 +208,7 @@ class Inspector:
             require_no_lost_writes(directory, "coord inspect")
         except WritesLost as lost:
             self.report_damage(lost.evidence)
-            print(f"coord inspect: {lost.advice}", file=sys.stderr)
+            print_remark(f"coord inspect: {lost.advice}")
 
     def _snapshot(self, path: Path) -> None:
         snapshot, size = snapshots.verify(path), total_size([path])

@@ -123,6 +123,15 @@ def test_a_warning_that_nobody_reads_does_not_stop_a_restore(closed_pipe, tmp_pa
     assert done.returncode == 0
 
 
+def test_advice_that_nobody_reads_does_not_change_the_status_of_inspect(closed_pipe, tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    paths = write_segments(tmp_path, zxids(1, 1, 3), zxids(1, 4, 6), zxids(1, 7, 9))
+    paths[1].unlink()
+    inspect = [sys.executable, "-m", "coord", "inspect", "data"]
+    done = subprocess.run(inspect, cwd=tmp_path, stderr=closed_pipe, timeout=WAIT_SECONDS)
+    assert done.returncode == 1
+
+
 def test_a_watch_event_ends_a_script_that_waits_for_input(unread):
     """Neither line prints a result, and the input never ends."""
     read_end, write_end = os.pipe()

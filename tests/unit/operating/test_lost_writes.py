@@ -63,10 +63,10 @@ def flip_a_bit(path, offset):
     path.write_bytes(data)
 
 
-def test_a_missing_newest_segment_is_reported_with_the_way_on(disk, capsys):
+def test_a_missing_newest_segment_is_reported_with_the_way_on(disk, capfd):
     disk[-1].unlink()
     assert statuses() == [1] * len(COMMANDS)
-    errors = capsys.readouterr().err
+    errors = capfd.readouterr().err
     assert errors.count("`coord restore data zoo.cfg --until 0x100000006`") == 3
     assert "`coord salvage zoo.cfg --write`" in errors
     assert statuses(["restore data new.cfg --until 0x100000006"]) == [0]

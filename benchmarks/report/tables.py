@@ -100,7 +100,7 @@ def source(runs: Mapping[str, Data]) -> str:
 
 def _background_load(runs: Mapping[str, Data]) -> str:
     """Describe how much CPU other programs used. Return "" if that was not measured."""
-    sides = next(iter(runs.values()))["sides"].values()
+    sides = [side for data in runs.values() for side in data["sides"].values()]
     shares = [share for side in sides for values in side.get("others", {}).values() for share in values]
     if not shares:
         return ""

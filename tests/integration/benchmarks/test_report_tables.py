@@ -107,6 +107,13 @@ def test_rows_with_tls_have_a_table_of_their_own() -> None:
     assert text.count("other programs had a median of 20 % and a maximum of 30 %.") == 1
 
 
+def test_the_caption_covers_the_background_load_of_all_runs() -> None:
+    quiet = _side(2, 0) | {"others": {"reads <1x1>": [0.1]}}
+    busy = _side(2, 0) | {"others": {"reads <1x1>": [0.3]}}
+    text = figures({"Three members": _data("3", coord=quiet), "One server": _data(coord=busy)})
+    assert "other programs had a median of 20 % and a maximum of 30 %." in text
+
+
 def test_only_the_text_between_the_comments_is_replaced() -> None:
     runs = {"One server": _data(coord=_side(2, 0))}
     once = with_figures(f"before\n{BEGIN}\nold\n{END}\nafter\n", runs)

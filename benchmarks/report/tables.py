@@ -100,8 +100,7 @@ def source(runs: Mapping[str, Data]) -> str:
 
 def _background_load(runs: Mapping[str, Data]) -> str:
     """Describe how much CPU other programs used. Return "" if that was not measured."""
-    sides = [side for data in runs.values() for side in data["sides"].values()]
-    shares = [share for side in sides for values in side.get("others", {}).values() for share in values]
+    shares = _cpu_shares(runs, "others")
     if not shares:
         return ""
     typical = round(100 * median(shares))
@@ -111,11 +110,16 @@ def _background_load(runs: Mapping[str, Data]) -> str:
 
 def _compilation(runs: Mapping[str, Data]) -> str:
     """State the highest compiler share. Return "" if no JVM was measured."""
-    sides = [side for data in runs.values() for side in data["sides"].values()]
-    shares = [share for side in sides for row in side.get("compiler_shares", {}).values() for share in row]
+    shares = _cpu_shares(runs, "compiler_shares")
     if not shares:
         return ""
     return f" The compiler threads used at most {100 * max(shares):.1f} % of a JVM's CPU time."
+
+
+def _cpu_shares(runs: Mapping[str, Data], key: str) -> list[float]:
+    """Return the CPU shares that are stored under `key`, for all runs, servers, rows and rounds."""
+    sides = [side for data in runs.values() for side in data["sides"].values()]
+    return [share for side in sides for row in side.get(key, {}).values() for share in row]
 
 
 def _table(heading: str, data: Data) -> str:

@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "6df5bac4f157b69612c903e6484014843576e99e"
+RELEASE = "fb725b02d4233c6bbc70cd267c814fb1486729c7"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

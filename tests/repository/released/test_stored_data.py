@@ -68,6 +68,7 @@ RELEASES = (
     "8b1f3dc6",
     "922dc947",
     "6df5bac4",
+    "fb725b02",
 )
 """The releases that have samples, oldest first."""
 

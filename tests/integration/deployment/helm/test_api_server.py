@@ -32,6 +32,7 @@ RELEASES = {
     "0.8.0": "8b1f3dc6ceb2fb73fe2f4ccd7f1d79e9657d41c5",
     "0.9.0": "922dc947ff5f8e0dafd786868c1ab8c3872cea73",
     "0.10.0": "6df5bac4f157b69612c903e6484014843576e99e",
+    "0.11.0": "fb725b02d4233c6bbc70cd267c814fb1486729c7",
 }
 """The commits of the releases with a chart."""
 GOOD = {"backup": {"enabled": True}, "extraConfig": ["maxClientCnxns=200"]}

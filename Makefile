@@ -7,7 +7,7 @@ BIN := $(VENV)/bin
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo quick test test-slow test-all verify test-console test-java test-kerberos test-docs test-helm test-nightly test-release test-zookeeper matrix nightly coverage \
-	nightly-tools test-interpreter test-oldest test-oldest-torch \
+	nightly-tools test-interpreter test-oldest test-oldest-torch test-windows \
 	lint lint-code format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
 	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
 .DEFAULT_GOAL := help
@@ -59,7 +59,8 @@ demo: $(VENV)/.runs  ## run a broker cluster on three servers, with failures of 
 
 # There are more workers than cores, because many tests mostly wait.
 WORKERS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 2)
-PYTEST := $(BIN)/python -m pytest --numprocesses $(WORKERS) --maxprocesses 8 --dist worksteal $(PYTEST_OPTIONS)
+PARALLEL := --numprocesses $(WORKERS) --maxprocesses 8 --dist worksteal
+PYTEST := $(BIN)/python -m pytest $(PARALLEL) $(PYTEST_OPTIONS)
 
 # Between them, `test` and `test-slow` run every test that pytest selects by default.
 SLOW := slow and not smoke
@@ -141,6 +142,14 @@ INTERPRETER_TESTS := tests/unit/bridge tests/integration/bridge tests/conformanc
 test-interpreter: $(VENV)/.ready  ## the smoke tests, and the tests that depend on the interpreter's internals
 	$(PYTEST) -m "smoke and not ($(SPECIAL))"
 	COORD_TEST_EXTENT=quick $(PYTEST) -m "not (smoke or $(SPECIAL))" $(INTERPRETER_TESTS)
+
+WINDOWS_VERSION ?= 3.11
+WINDOWS_TESTS ?= tests/windows tests/conformance $(addprefix tests/unit/,client bridge recipes storage server testing)
+
+test-windows: $(VENV)/.ready  ## types and tests with Python for Windows, under Wine (needs Debian and micromamba, and installs 2 GB; WINDOWS_TESTS="PATH ..." for some, WINDOWS_VERSION=3.13)
+	.ci/install-windows $(WINDOWS_VERSION)
+	$(BIN)/mypy --config-file tests/windows/mypy.ini
+	$(BIN)/python -m tests.windows.runner $(WINDOWS_VERSION) $(PARALLEL) -m "not ($(SLOW) or $(SPECIAL))" $(PYTEST_OPTIONS) $(WINDOWS_TESTS)
 
 matrix:  ## the wheel and `make test-all` on each supported Python, in fresh copies (needs micromamba; ONLY="3.14 debian", BUSY=1; QUICK=1 for `make test-interpreter` instead)
 	.ci/matrix $(if $(BUSY),--busy) $(if $(QUICK),--quick) $(ONLY)

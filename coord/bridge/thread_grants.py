@@ -35,11 +35,12 @@ import trio
 from coord.bridge.block import Block, ContextManager, FrameKey, OpenBlock, ensure_grants, key_of
 from coord.bridge.calls import TooSlowError
 from coord.bridge.garbage_collection import collector
-from coord.bridge.portal import Portal, monotonic_seconds
+from coord.bridge.portal import Portal
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_side import StoppableGrant, ThreadSide, enter_block, exit_block, exit_innermost_block
 from coord.errors import ClientClosed
 from coord.internal.proxy_markers import has_threading_style, is_grant_method
+from coord.internal.system.clocks import monotonic_seconds
 from coord.internal.thread_context import with_thread_context
 from coord.internal.urgent_warning import warn
 from coord.recipes.base.timeouts import timeout_seconds

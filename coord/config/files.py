@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import stat
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from coord.config.key_parser import Notes
 from coord.errors import ConfigError
+from coord.internal.system.permissions import is_public
 from coord.internal.text_files import SAVE_AS_UTF_8, decode_text
 
 
@@ -53,6 +53,6 @@ def _password_is_exposed(store: Store, file: Path) -> bool:
 
 def _is_public(path: Path) -> bool:
     try:
-        return bool(path.stat().st_mode & stat.S_IROTH)
+        return is_public(path)
     except OSError:  # the code that reads the file reports the error
         return False

@@ -5,13 +5,13 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import trio
 
+from coord.internal.system.files import temporary_directory
 from coord.internal.values import Duration, seconds_of
 from coord.operating.commands.ensemble import (
     LocalMember,
@@ -104,7 +104,7 @@ async def local_ensemble(
     free ports are chosen. Raises `OSError` if a port is taken or a server does not start, and
     `trio.TooSlowError` if no leader is elected in time.
     """
-    with tempfile.TemporaryDirectory(prefix="coord-") as directory:
+    with temporary_directory("coord-") as directory:
         tick_time_ms = max(1, round(seconds_of(tick_time) * 1000))
         ensemble = LocalEnsemble(prepare(Path(directory), size, tick_time_ms=tick_time_ms, client_port=port))
         try:

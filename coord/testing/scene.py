@@ -17,6 +17,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from coord import Client, connect
 from coord.bridge.portal import Portal
 from coord.bridge.thread_side import wrap_context_manager
+from coord.internal.system.sockets import open_tcp_stream
 from coord.testing.clock import advance
 from coord.testing.embedded import embedded_server
 from coord.testing.faults import HOST, Gate
@@ -69,7 +70,7 @@ class RequestProxy:
 
     async def _forward(self, client: Stream) -> None:
         await self._gate.wait_open()
-        async with await trio.open_tcp_stream(HOST, self._port) as server, trio.open_nursery() as nursery:
+        async with await open_tcp_stream(HOST, self._port) as server, trio.open_nursery() as nursery:
             self._scopes.append(nursery.cancel_scope)
             nursery.start_soon(self._pump, client, server, nursery.cancel_scope, True)
             await self._pump(server, client, nursery.cancel_scope, False)

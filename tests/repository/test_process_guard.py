@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 UNIT_TESTS = """
 import os, subprocess
 import pytest, trio
-from coord.server.disk.background_process import ForkedProcess, ProcessFailed, run_module
+from coord.server.disk.background_process import ProcessFailed, run_module
 
 @pytest.fixture(scope="module")
 def process():

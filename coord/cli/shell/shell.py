@@ -59,7 +59,7 @@ from coord.cli.shell.readers import (
 )
 from coord.cli.shell.session import Auth, ShellSession, ShellWatches
 from coord.cli.static_help import version_line
-from coord.internal.signals import shutdown_signals
+from coord.internal.system.processes import shutdown_signals
 from coord.tools.results import Result, encode_result
 from coord.wire.records import in_hex
 

@@ -12,8 +12,10 @@ from contextlib import suppress
 from pathlib import Path
 from threading import RLock
 
-from coord.internal.local_directory import PROCESSES, ProcessFileName, pid_namespace
+from coord.internal.local_directory import PROCESSES, ProcessFileName
 from coord.internal.signal_safe import call_locked
+from coord.internal.system.files import delete_file
+from coord.internal.system.local_sockets import pid_namespace
 
 
 class ProcessFile:
@@ -59,7 +61,7 @@ class ProcessFile:
     def _delete(self, password: bytes) -> None:
         self._decided.add(password)
         if self._path is not None:
-            self._path.unlink(missing_ok=True)
+            delete_file(self._path, missing_ok=True)
             self._path = None
 
     def session_closed(self, password: bytes) -> None:

@@ -22,8 +22,8 @@ from coord.errors import CoordError, ErrorCode
 from coord.internal.logs import fields
 from coord.replica.interfaces import ConnectionPhase
 from coord.replica.replica import Replica
-from coord.server.disk.background_process import ForkedStream
 from coord.server.disk.code_version import installed_version
+from coord.server.disk.forked_process import ForkedStream
 from coord.state import snapshot_codec
 from coord.state.machine import Machine
 from coord.state.refused import Refused

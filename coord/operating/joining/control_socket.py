@@ -21,8 +21,9 @@ import trio
 
 from coord.config.loading import load_config
 from coord.errors import ConfigError, CoordError
-from coord.internal.local_directory import COMMANDS, DEFAULT_DATA_DIR, connect_in, listen_in
+from coord.internal.local_directory import COMMANDS, DEFAULT_DATA_DIR
 from coord.internal.logs import fields
+from coord.internal.system.local_sockets import connect_in, listen_in
 
 log = logging.getLogger("coord.server")
 

@@ -20,7 +20,8 @@ import trio
 
 from coord.config import Config
 from coord.internal.logs import log_to_stderr, set_up
-from coord.operating.commands.serve import EXIT_FAILED, allow_open_files, run, serve
+from coord.internal.system.resources import allow_open_files
+from coord.operating.commands.serve import EXIT_FAILED, run, serve
 from coord.operating.hooks import OperatorHooks, view_of
 from coord.operating.readers.processes import POLL_SECONDS
 from coord.server.disk.code_version import code_hash

@@ -23,6 +23,7 @@ import trio
 from coord.config import Config
 from coord.errors import CoordError
 from coord.internal.logs import fields
+from coord.internal.system.permissions import revoke_other_access
 from coord.state.machine import SECRET_BYTES, ensemble_of
 from coord.storage.files import (
     StorageDamaged,
@@ -33,7 +34,6 @@ from coord.storage.files import (
     wrap_os_errors,
 )
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, Owner, load_owner, save_owner
-from coord.storage.permissions import revoke_other_access
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op
 

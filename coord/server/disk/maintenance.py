@@ -28,7 +28,7 @@ from coord.replica.members.digest_check import StateDiverged
 from coord.replica.replica import Replica
 from coord.replica.stats import ServerStats
 from coord.server.disk import background_process
-from coord.server.disk.background_process import ForkedProcess
+from coord.server.disk.forked_process import ForkedProcess
 from coord.server.disk.writer import Disk
 from coord.server.threads import in_thread
 from coord.state.machine import Machine

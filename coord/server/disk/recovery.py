@@ -25,6 +25,7 @@ from typing import Final
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.internal.logs import fields
+from coord.internal.system.files import fsync_directory
 from coord.limits import PEER_TIMEOUT_ZAB_TICKS
 from coord.replica.members.membership import MigrationZxids
 from coord.replica.members.membership_changes import (
@@ -58,7 +59,7 @@ from coord.server.disk.writer import Disk, MemoryDisk, ThreadedDisk
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
 from coord.storage.damaged_log import FilesMissing, require_extent
-from coord.storage.files import FileGone, StorageDamaged, UnknownFormat, fsync_directory, wrap_os_errors
+from coord.storage.files import FileGone, StorageDamaged, UnknownFormat, wrap_os_errors
 from coord.storage.log import Log, MemoryLog
 from coord.storage.metadata_files import COORD_DIR, LOG_DIR, SNAPSHOT_DIR, add_version_hint
 from coord.storage.pinned_directories import PinnedDirectories

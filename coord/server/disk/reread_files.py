@@ -12,14 +12,13 @@ A server of an earlier version runs this module by name after an upgrade in plac
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from coord.internal.system.files import evict_from_cache
 from coord.server.disk import background_process
 from coord.storage import snapshots
 from coord.storage.files import FileGone, StorageDamaged, UnknownFormat
@@ -44,7 +43,7 @@ def _read_segment(segment: Segment) -> None:
 
 
 def _describe_damage(path: Path, read: Callable[[], object]) -> str:
-    _evict_from_cache(path)
+    evict_from_cache(path)
     try:
         read()
     except UnknownFormat:
@@ -54,15 +53,8 @@ def _describe_damage(path: Path, read: Callable[[], object]) -> str:
     except FileGone:
         return ""
     finally:
-        _evict_from_cache(path)
+        evict_from_cache(path)
     return ""
-
-
-def _evict_from_cache(path: Path) -> None:
-    """Evict the file from the page cache, so that a read checks the disk and leaves no memory in use."""
-    if hasattr(os, "posix_fadvise"):
-        with suppress(OSError), path.open("rb") as file:
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def work(request: dict[str, Any]) -> dict[str, object]:

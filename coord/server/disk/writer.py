@@ -39,6 +39,7 @@ from typing import Final, Protocol, TypeVar
 
 import trio
 
+from coord.internal.sync_observer import SyncObserver
 from coord.replica import iteration
 from coord.replica.stats import ServerStats
 from coord.server.disk.disk_monitor import DiskActivity, DiskMonitor
@@ -46,7 +47,6 @@ from coord.server.disk.free_space import FreeSpace
 from coord.server.threads import in_thread, start_in_thread
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
-from coord.storage.files import SyncObserver
 from coord.storage.log import Log, MemoryLog
 from coord.storage.pinned_directories import PinnedDirectories
 from coord.storage.segments import Segment

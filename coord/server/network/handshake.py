@@ -46,6 +46,7 @@ import trio
 
 from coord.config.membership import MEMBER_ID_MAX
 from coord.config.values import InvalidValue, parse_member
+from coord.internal.system.sockets import open_tcp_stream
 from coord.limits import (
     MEMBER_CONNECT_SECONDS,
     MEMBER_SECRET_BYTES_MIN,
@@ -435,7 +436,7 @@ async def perform_dial_back(
     try:
         address = parse_member(theirs.dial_back)
         with trio.fail_after(MEMBER_CONNECT_SECONDS):
-            plain = await trio.open_tcp_stream(address.host, address.election_port)
+            plain = await open_tcp_stream(address.host, address.election_port)
         async with plain:
             secured = await tls.connect(plain, address.host)
             mine = replace(own_info(), ensemble="")  # test only the address, not the ensemble

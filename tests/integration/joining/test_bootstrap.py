@@ -17,7 +17,8 @@ from coord.config import Config
 from coord.config.loading import load_config
 from coord.config.settings import AdminSettings
 from coord.errors import CoordError
-from coord.internal.local_directory import COMMANDS, listen_in
+from coord.internal.local_directory import COMMANDS
+from coord.internal.system.local_sockets import listen_in
 from coord.operating.commands import healthcheck, init, leave, serve
 from coord.operating.joining.advertised_address import AddressUnknown
 from coord.operating.joining.bootstrap import BOOTSTRAPPING, CannotBootstrap, answering_probes

@@ -13,7 +13,8 @@ import trio
 import coord
 from coord.config import Config, Member
 from coord.config.membership import Membership
-from coord.internal.local_directory import COMMANDS, connect_in
+from coord.internal.local_directory import COMMANDS
+from coord.internal.system.local_sockets import connect_in
 from coord.operating.joining.bootstrap import CannotBootstrap
 from coord.operating.joining.control_socket import send_command, serve_commands
 from coord.operating.joining.discovery import Discovery, JoinTimings, parse_join_name

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.internal.local_directory import CannotServe, connect_in, listen_in, peer_credentials
+from coord.internal.local_directory import CannotServe
+from coord.internal.system.posix.local_sockets import connect_in, listen_in, peer_credentials
 from tests.support.servers import errors_in
 from tests.support.waiting import WAIT_SECONDS
 

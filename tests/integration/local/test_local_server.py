@@ -15,7 +15,8 @@ import pytest
 import trio
 
 import coord
-from coord.internal.local_directory import AUTOSTART_MARKER, STARTING, connect_in
+from coord.internal.local_directory import AUTOSTART_MARKER, STARTING
+from coord.internal.system.local_sockets import connect_in
 from coord.operating.commands.local_server import MODULE
 from coord.storage import metadata_files
 from recipes import Lock

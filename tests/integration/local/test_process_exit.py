@@ -21,7 +21,8 @@ import trio
 
 import coord
 from coord.client.local.process_file import ProcessFile
-from coord.internal.local_directory import PROCESSES, ProcessFileName, connect_in, pid_namespace
+from coord.internal.local_directory import PROCESSES, ProcessFileName
+from coord.internal.system.local_sockets import connect_in, pid_namespace
 from coord.server import client_processes
 from coord.storage.files import has_data
 from coord.testing import embedded_ensemble, embedded_server

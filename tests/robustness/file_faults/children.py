@@ -29,7 +29,7 @@ from typing import IO, NoReturn, Self
 import pytest
 
 from coord.__main__ import PROGRAMS
-from coord.server.disk.background_process import close_descriptors_except
+from coord.internal.system.posix.processes import close_descriptors_except
 from tests.support.syncs import replace_syncs
 from tests.support.waiting import wait_until
 

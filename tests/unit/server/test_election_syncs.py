@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from coord.internal.sync_observer import SyncObserver
 from coord.server.disk.recovery import recover
 from coord.server.disk.writer import WriteTask, write_task
 from coord.storage import metadata_files
-from coord.storage.files import StorageFailed, SyncObserver
+from coord.storage.files import StorageFailed
 from coord.storage.log import Log
 from coord.storage.metadata_files import SavedEpochs
 from coord.wire.log_entry import Batch

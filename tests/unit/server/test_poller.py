@@ -7,7 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.server.network.selector import READ, WRITE, Poller, SelectorsPoller, new_poller
+from coord.internal.system.posix.pollers import SelectorsPoller, new_poller
+from coord.internal.system.readiness import READ, WRITE, Poller
 
 
 @pytest.mark.parametrize("poller_of", [new_poller, SelectorsPoller])

@@ -14,7 +14,8 @@ import trio
 import coord
 from coord.config import Config
 from coord.operating.hooks import server_with_hooks
-from coord.server.disk.background_process import ForkedProcess, ProcessFailed
+from coord.server.disk.background_process import ProcessFailed
+from coord.server.disk.forked_process import ForkedProcess
 from coord.server.disk.maintenance import save_state
 from coord.server.disk.reread_files import find_damaged
 from coord.server.server import Server

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 import coord
-from coord.server.disk.background_process import ForkedProcess, ForkedStream
+from coord.server.disk.forked_process import ForkedProcess, ForkedStream
 from coord.server.disk.maintenance import purge_log
 from coord.server.disk.writer import ThreadedDisk
 from coord.server.threads import in_thread

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from coord.config import Config
+from coord.internal.system.permissions import describe_wrong_owner
 from coord.operating.backups.new_ensemble import write_disk
 from coord.server.disk.recovery import recover
 from coord.state.machine import Machine
 from coord.storage.files import TEMPORARY_SUFFIX, StorageFailed, replace_durably, wrap_os_errors
 from coord.storage.log import Log
-from coord.storage.permissions import describe_wrong_owner
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op
 

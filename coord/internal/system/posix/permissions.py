@@ -1,4 +1,4 @@
-"""The owner and the mode of a server's files and directories.
+"""The owner and the mode of a server's files and directories, on POSIX systems.
 
 - A new file gets the owner of its directory, even if root creates it. Operators run `coord restore`, `coord
   salvage`, `coord migrate` or the server itself as root, and the service user must be able to use the result.
@@ -9,6 +9,7 @@
 
 from __future__ import annotations
 
+import getpass
 import os
 import pwd
 import shlex
@@ -18,9 +19,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.internal.local_directory import CannotServe
+
 FILE_MODE: Final = 0o660
 DIRECTORY_MODE: Final = 0o770
 _OTHER_BITS: Final = 0o007
+_SHARED_STICKY: Final = stat.S_ISVTX | stat.S_IWOTH  # the mode of a shared directory such as /tmp
 
 
 def open_private(path: str, flags: int) -> int:
@@ -82,6 +86,48 @@ def make_owned_directory(path: Path, mode: int = DIRECTORY_MODE) -> None:
         os.close(fd)
 
 
+def make_private_directory(path: str) -> None:
+    """Create a directory to which only this user has access. Raises `OSError`, also if it exists."""
+    os.mkdir(path, 0o700)
+
+
+def is_public(path: Path) -> bool:
+    """Return whether every user of this machine is known to be able to read the file. Raises `OSError`."""
+    return bool(path.stat().st_mode & stat.S_IROTH)
+
+
+def is_protected(status: os.stat_result) -> bool:
+    """Return whether only this user is known to be able to write the file."""
+    return status.st_uid == os.geteuid() and not status.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+
+
+def check_owner(data_dir: str) -> None:
+    """Raise `CannotServe` if `data_dir` belongs to another user, or if root would create it inside another
+    user's directory. A program must neither trust the files there nor create any."""
+    uid = os.geteuid()
+    for path in (Path(data_dir), *Path(data_dir).parents):
+        try:
+            status = path.stat()
+        except FileNotFoundError:
+            continue
+        except OSError as error:
+            raise CannotServe(f"{data_dir}: {error.strerror}") from None
+        if status.st_uid == uid:
+            return
+        owner = _name_of(status.st_uid, "user ")
+        problem = f"{path} belongs to {owner}, but this program runs as {_name_of(uid, 'user ')}"
+        if path == Path(data_dir):
+            raise CannotServe(
+                f"{problem}: run it as that user, use another directory, or change the owner with `chown -R`"
+            )
+        if uid == 0 and status.st_mode & _SHARED_STICKY != _SHARED_STICKY:
+            raise CannotServe(
+                f"{problem}, which would lock that user out: run it as that user, or create {data_dir} "
+                "first if only root is to use it"
+            )
+        return
+
+
 def describe_wrong_owner(path: Path) -> str:
     """Explain who owns an inaccessible file and how to fix that, or return "" if this process's user owns it.
     For a missing file, describe its nearest existing ancestor."""
@@ -93,17 +139,26 @@ def describe_wrong_owner(path: Path) -> str:
     if owner == current:
         return ""
     message = (
-        f"{existing} belongs to {_user_name(owner)}, but must belong to {_user_name(current)}, the user "
+        f"{existing} belongs to {_name_of(owner)}, but must belong to {_name_of(current)}, the user "
         "that runs this process"
     )
     if existing != path:
         return message
     directory = existing if existing.is_dir() else existing.parent
-    return f"{message}: {shlex.join(['chown', '-R', f'{_user_name(current)}:', str(directory)])}"
+    return f"{message}: {shlex.join(['chown', '-R', f'{_name_of(current)}:', str(directory)])}"
 
 
-def _user_name(user: int) -> str:
+def user_name() -> str:
+    """Return the name of the user who runs this process."""
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):  # containers may have no entry for this uid
+        return str(os.getuid())
+
+
+def _name_of(user: int, prefix: str = "") -> str:
+    """Return the user's name, or else `prefix` and the uid."""
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:  # as in many containers
-        return str(user)
+        return f"{prefix}{user}"

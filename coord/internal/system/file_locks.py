@@ -1,0 +1,5 @@
+"""Locks files and directories against other processes."""
+
+from coord.internal.system.posix.file_locks import *
+
+__all__ = ["lock_file", "lock_file_in_process", "open_directory_lock", "unlock_file"]

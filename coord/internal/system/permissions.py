@@ -1,0 +1,18 @@
+"""Keeps other users out of a data directory, and tells who can read or change a file."""
+
+from coord.internal.system.posix.permissions import *
+
+__all__ = [
+    "DIRECTORY_MODE",
+    "FILE_MODE",
+    "check_owner",
+    "describe_wrong_owner",
+    "inherit_owner",
+    "is_protected",
+    "is_public",
+    "make_owned_directory",
+    "make_private_directory",
+    "open_private",
+    "revoke_other_access",
+    "user_name",
+]

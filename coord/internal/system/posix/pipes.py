@@ -1,0 +1,40 @@
+"""Reads pipes, and describes the standard streams, on POSIX systems."""
+
+from __future__ import annotations
+
+import os
+import select
+import selectors
+import time
+from collections.abc import Generator
+from typing import Final
+
+ATOMIC_WRITE_BYTES: Final = select.PIPE_BUF
+"""A write of up to this size does not mix with the writes of other processes to the same pipe."""
+
+
+def identify_output(fd: int, status: os.stat_result) -> tuple[int, int]:
+    """Return a key that two descriptors share only if they lead to the same pipe or terminal."""
+    return status.st_dev, status.st_ino
+
+
+def read_pipe(pipe: int, seconds: float) -> Generator[bytes]:
+    """Yield the pipe's bytes until it is closed. Raise `TimeoutError` if that takes longer than `seconds`."""
+    deadline = time.monotonic() + seconds
+    with selectors.DefaultSelector() as selector:  # `select.select` rejects descriptors above 1023
+        selector.register(pipe, selectors.EVENT_READ)
+        while selector.select(deadline - time.monotonic()):
+            data = os.read(pipe, 65536)
+            if not data:
+                return
+            yield data
+    raise TimeoutError
+
+
+async def wait_for_end_of_input() -> None:
+    """Discard standard input, and return when it is closed."""
+    import trio  # the offline commands need this module, but not trio
+
+    async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
+        while await stdin.receive_some():
+            pass

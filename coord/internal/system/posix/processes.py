@@ -1,0 +1,93 @@
+"""Waits for processes, asks them to stop, and lowers their priority, on POSIX systems.
+
+Windows can import this module, too, because modules that refuse to work there need its last two functions.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import sys
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    import trio
+
+OWN_PROCESS_GROUP: Final[Mapping[str, Any]] = {"process_group": 0}
+"""The options of `subprocess.Popen` for a child that Ctrl-C in the terminal does not reach."""
+
+PARENT_POLL_SECONDS: Final = 0.5
+
+
+def shutdown_signals() -> list[signal.Signals]:
+    """Return the signals that shut a command down cleanly. SIGHUP counts unless it is ignored (`nohup`)."""
+    signals = [signal.SIGTERM, signal.SIGINT]
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        signals.append(signal.SIGHUP)
+    return signals
+
+
+async def ask_to_stop(process: trio.Process) -> None:
+    """Begin the clean shutdown of a child that stops on SIGTERM, and also at the end of its input."""
+    process.terminate()
+
+
+def lower_priority(niceness: int) -> None:
+    """Lower the priority of this process. `niceness` is at most 19."""
+    os.nice(niceness)
+
+
+def is_running(pid: int) -> bool:
+    """Return whether the process exists."""
+    try:
+        os.kill(pid, 0)  # signal 0 only checks that
+    except ProcessLookupError:
+        return False
+    except PermissionError:
+        pass  # it belongs to another user
+    return True
+
+
+def wait_for_parent(pid: int) -> None:
+    """Block until the process `pid`, which has started this one, has exited."""
+    while os.getppid() == pid:
+        time.sleep(PARENT_POLL_SECONDS)
+
+
+class ProcessWatch:
+    """A descriptor for a poller, which becomes readable when a process exits. On Linux, it is a pidfd."""
+
+    def __init__(self, pid: int) -> None:
+        """Raises `ProcessLookupError`, or another `OSError` if the system cannot watch the process."""
+        if sys.platform != "linux" or not hasattr(os, "pidfd_open"):
+            raise OSError("this Python has no pidfd_open")
+        self._fd = os.pidfd_open(pid)
+
+    def fileno(self) -> int:
+        return self._fd
+
+    def has_exited(self) -> bool:
+        poller = select.poll()
+        poller.register(self._fd, select.POLLIN)
+        return bool(poller.poll(0))
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+
+def posix_spawn() -> Callable[..., int]:
+    """Return the unpatched `os.posix_spawn`. gevent's versions of it and of `subprocess` work only in the
+    main thread."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey.get_original("os", "posix_spawn") if monkey else os.posix_spawn
+
+
+def close_descriptors_except(*kept: int) -> None:
+    for descriptor in map(int, os.listdir("/dev/fd")):
+        if descriptor not in kept:
+            with suppress(OSError):  # the one that `listdir` has used is closed already
+                os.close(descriptor)

@@ -1,0 +1,14 @@
+"""Reports the limits and the use of descriptors, memory, CPU time and disk space."""
+
+from coord.internal.system.posix.resources import *
+
+__all__ = [
+    "NO_LIMIT",
+    "allow_open_files",
+    "count_open_files",
+    "cpu_seconds",
+    "disk_usage",
+    "memory_bytes",
+    "memory_limit",
+    "open_files_limit",
+]

@@ -7,7 +7,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from coord.config.key_parser import Notes
+from coord.config.keys import names_file
+from coord.config.properties import with_single_backslashes
 from coord.errors import ConfigError
+from coord.internal.system.paths import SEPARATORS
 from coord.internal.system.permissions import is_public
 from coord.internal.text_files import SAVE_AS_UTF_8, decode_text
 
@@ -24,6 +27,21 @@ def read_text(path: Path) -> str:
         raise ConfigError(f"{path}: cannot be read: {error.strerror or error}") from None
     except ValueError as error:
         raise ConfigError(str(error)) from None
+
+
+def read_properties(path: Path) -> str:
+    """Like `read_text`, for a file in the syntax of zoo.cfg. Where a backslash separates directories, refuse
+    a path that the syntax's escapes would change."""
+    text = read_text(path)
+    if "\\" not in SEPARATORS:
+        return text
+    for line, key, value in with_single_backslashes(text):
+        if names_file(key):
+            raise ConfigError(
+                f"{path}:{line}: {key}: a single backslash begins an escape in this file, so write the path "
+                f"with forward slashes, as in C:/coord/data, or double each backslash; got {value}"
+            )
+    return text
 
 
 if TYPE_CHECKING:

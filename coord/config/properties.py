@@ -17,6 +17,8 @@ from typing import NamedTuple
 _LINE_END = re.compile(r"\r\n|\r|\n")
 _SPLIT = re.compile(r"((?:\\.|[^\\=:\s])*)\s*[=:]?\s*(.*)", re.DOTALL)
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)", re.DOTALL)
+_PATH_ESCAPE = re.compile(r"\\[\\:]")
+_HALVED_UNC_PREFIX = re.compile(r"\\{2}(?!\\)")
 _CONTROL = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 
@@ -43,6 +45,17 @@ def comments(text: str) -> Iterator[tuple[int, str]]:
     for number, line in enumerate(_LINE_END.split(text), start=1):
         if line.lstrip()[:1] in ("#", "!"):
             yield number, line
+
+
+def with_single_backslashes(text: str) -> Iterator[Property]:
+    """Yield the properties whose values would lose a backslash of a Windows path, with their first line as it
+    was written. A doubled backslash is kept, and Java writes a drive as ``C\\:``."""
+    lines = _LINE_END.split(text)
+    for setting in parse(text):
+        written = lines[setting.line - 1].strip()
+        value = _SPLIT.sub(r"\2", written, count=1)
+        if "\\" in _PATH_ESCAPE.sub("", written) or _HALVED_UNC_PREFIX.match(value):
+            yield setting._replace(value=value)
 
 
 def locate_key(file: str, text: str, key: str) -> str:

@@ -1,6 +1,11 @@
 """Opens, reads, writes, syncs, renames and deletes files and directories."""
 
-from coord.internal.system.posix.files import *
+import sys
+
+if sys.platform == "win32":
+    from coord.internal.system.windows.files import *
+else:
+    from coord.internal.system.posix.files import *
 
 __all__ = [
     "delete_file",

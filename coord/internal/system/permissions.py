@@ -1,6 +1,11 @@
 """Keeps other users out of a data directory, and tells who can read or change a file."""
 
-from coord.internal.system.posix.permissions import *
+import sys
+
+if sys.platform == "win32":
+    from coord.internal.system.windows.permissions import *
+else:
+    from coord.internal.system.posix.permissions import *
 
 __all__ = [
     "DIRECTORY_MODE",

@@ -1,5 +1,10 @@
 """Reads pipes, and describes the standard streams."""
 
-from coord.internal.system.posix.pipes import *
+import sys
 
-__all__ = ["ATOMIC_WRITE_BYTES", "identify_output", "read_pipe", "wait_for_end_of_input"]
+if sys.platform == "win32":
+    from coord.internal.system.windows.pipes import *
+else:
+    from coord.internal.system.posix.pipes import *
+
+__all__ = ["ATOMIC_WRITE_BYTES", "identify_output", "output_encoding", "read_pipe", "wait_for_end_of_input"]

@@ -1,6 +1,11 @@
 """Waits for processes, asks them to stop, and lowers their priority."""
 
-from coord.internal.system.posix.processes import *
+import sys
+
+if sys.platform == "win32":
+    from coord.internal.system.windows.processes import *
+else:
+    from coord.internal.system.posix.processes import *
 
 __all__ = [
     "OWN_PROCESS_GROUP",

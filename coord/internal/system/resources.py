@@ -1,6 +1,11 @@
 """Reports the limits and the use of descriptors, memory, CPU time and disk space."""
 
-from coord.internal.system.posix.resources import *
+import sys
+
+if sys.platform == "win32":
+    from coord.internal.system.windows.resources import *
+else:
+    from coord.internal.system.posix.resources import *
 
 __all__ = [
     "NO_LIMIT",

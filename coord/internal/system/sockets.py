@@ -1,5 +1,10 @@
 """Opens TCP connections, reserves ports, and describes the errors of sockets."""
 
-from coord.internal.system.posix.sockets import *
+import sys
+
+if sys.platform == "win32":
+    from coord.internal.system.windows.sockets import *
+else:
+    from coord.internal.system.posix.sockets import *
 
 __all__ = ["CAN_LISTEN_WHILE_RESERVED", "allow_rebinding", "describe_socket_error", "open_tcp_stream"]

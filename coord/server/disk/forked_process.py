@@ -20,6 +20,7 @@ from typing import Any, Final
 
 import trio
 
+from coord.internal.system import why_unavailable
 from coord.internal.system.posix.processes import close_descriptors_except
 from coord.server.disk.background_process import ProcessFailed, require_spare_descriptors
 from coord.server.threads import in_thread, start_in_thread
@@ -90,6 +91,8 @@ class ForkedStream:
 
 def _fork(run: Callable[[int], None]) -> tuple[int, int]:
     """Fork a child that calls `run` with a pipe's write end and exits. Return its pid and the read end."""
+    if refusal := why_unavailable("forking the server"):
+        raise ProcessFailed(refusal)
     require_spare_descriptors()
     try:
         reading, writing = os.pipe()

@@ -16,3 +16,25 @@ adds that time itself. On macOS, CLOCK_MONOTONIC keeps running."""
 
 continuous_seconds: Final[Callable[[], float]] = partial(time.clock_gettime, _CONTINUOUS_CLOCK)
 """The clock for a server's timeouts. It also runs while the system is suspended."""
+
+_CLOCK_PAIRS: Final = (("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"), ("CLOCK_MONOTONIC_RAW", "CLOCK_UPTIME_RAW"))
+"""For Linux and macOS: a clock that runs during a system suspend, and one that stops. NTP adjusts both clocks
+of a pair, or neither. On systems without such a pair, a suspend is not detected."""
+
+
+def _clocks() -> tuple[int, int] | None:
+    for names in _CLOCK_PAIRS:
+        if all(hasattr(time, name) for name in names):
+            return getattr(time, names[0]), getattr(time, names[1])
+    return None
+
+
+_CLOCKS: Final = _clocks()
+
+
+def suspended_seconds() -> float:
+    """Return how long the system has been suspended in total, counted from an arbitrary moment."""
+    if _CLOCKS is None:
+        return 0.0
+    running_clock, stopping_clock = _CLOCKS
+    return time.clock_gettime(running_clock) - time.clock_gettime(stopping_clock)

@@ -6,6 +6,10 @@ import os
 from pathlib import Path
 from typing import Final
 
+SEPARATORS: Final = "/"
+EXAMPLE_DIRECTORY: Final = "/directory"
+"""An absolute path for messages."""
+
 _NETWORK_FILE_SYSTEMS: Final = frozenset(
     {"afs", "ceph", "cifs", "fuse.sshfs", "glusterfs", "lustre", "ncpfs", "nfs", "nfs4", "smb3", "smbfs"}
 )
@@ -19,6 +23,16 @@ def home_directory() -> str:
         return pwd.getpwuid(os.geteuid()).pw_dir
     except KeyError:  # as in many containers
         return ""
+
+
+def is_anchored(path: str) -> bool:
+    """Return whether the path begins with a root or a drive."""
+    return path.startswith("/")
+
+
+def why_unsuitable(directory: str) -> str:
+    """Return why the path alone rules out a local server, or ""."""
+    return ""
 
 
 def network_file_system(directory: Path) -> str:

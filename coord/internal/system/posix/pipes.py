@@ -7,7 +7,7 @@ import select
 import selectors
 import time
 from collections.abc import Generator
-from typing import Final
+from typing import Final, TextIO
 
 ATOMIC_WRITE_BYTES: Final = select.PIPE_BUF
 """A write of up to this size does not mix with the writes of other processes to the same pipe."""
@@ -16,6 +16,11 @@ ATOMIC_WRITE_BYTES: Final = select.PIPE_BUF
 def identify_output(fd: int, status: os.stat_result) -> tuple[int, int]:
     """Return a key that two descriptors share only if they lead to the same pipe or terminal."""
     return status.st_dev, status.st_ino
+
+
+def output_encoding(stream: TextIO) -> str:
+    """Return the encoding for bytes that are written directly to the stream's descriptor."""
+    return stream.encoding
 
 
 def read_pipe(pipe: int, seconds: float) -> Generator[bytes]:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import signal
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.support.waiting import wait_until
+from tests.windows.programs import is_running
 
 REMOVAL_SECONDS = 30
 """This is half of the time after which an idle server would exit by itself."""
@@ -23,6 +26,12 @@ def clients_file(directory: Path) -> Path:
 
 def listener_of(directory: Path) -> Listener:
     return Listener(*map(int, clients_file(directory).read_text().split()))
+
+
+def kill_server(directory: Path) -> None:
+    pid = listener_of(directory).pid
+    os.kill(pid, signal.SIGTERM)  # On Windows, this calls TerminateProcess.
+    wait_until(lambda: not is_running(pid), "the end of the killed server")
 
 
 def remove_directory(directory: Path) -> None:

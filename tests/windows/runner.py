@@ -4,7 +4,8 @@ Synopsis::
 
     python -m tests.windows.runner 3.11 tests/windows/test_local.py -k killed
 
-The first argument is the version of Python, and the others are for pytest. The exit status is pytest's.
+The first argument is the version of Python, and the others are for pytest. The exit status is pytest's,
+or 1 if Linux cannot open a data directory.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ import tempfile
 from pathlib import Path
 
 from tests.windows import wine
-
-EXPORT_VARIABLE = "COORD_TEST_EXPORT_DIRECTORY"
+from tests.windows.exports import check_data_directory
+from tests.windows.variables import DISPOSABLE_PROFILE, EXPORT_DIRECTORY
 
 
 def main(version: str, *arguments: str) -> int:
@@ -25,9 +26,19 @@ def main(version: str, *arguments: str) -> int:
         signal.signal(number, lambda number, _: sys.exit(128 + number))
     # The paths in pytest's cache differ between the systems.
     cache = wine.windows_path(wine.INSTALLATION / "pytest_cache")
+    command = [
+        "-m",
+        "pytest",
+        "-o",
+        f"cache_dir={cache}",
+        f"--color={'yes' if sys.stdout.isatty() else 'no'}",
+    ]
     with tempfile.TemporaryDirectory() as exports:
-        variables = {EXPORT_VARIABLE: wine.windows_path(Path(exports))}
-        status = wine.run_python(version, "-m", "pytest", "-o", f"cache_dir={cache}", *arguments, **variables)
+        variables = {DISPOSABLE_PROFILE: "1", EXPORT_DIRECTORY: wine.windows_path(Path(exports))}
+        status = wine.run_python(version, *command, *arguments, **variables)
+        for data_dir in Path(exports).iterdir():
+            check_data_directory(data_dir)
+            print(f"Linux has opened the data directory {data_dir.name!r}, which was written on Windows.")
     return status
 
 

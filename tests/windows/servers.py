@@ -50,7 +50,7 @@ class Server:
 
     def start(self, command: Sequence[str] = COORD) -> Program:
         program = self.launch(command)
-        program.expect("listening")
+        program.expect("serving clients")
         return program
 
     def four_letter_word(self, word: str) -> str:

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import ctypes
 import errno
-import msvcrt
 import os
 import select
 import socket
 import stat
 import time
 from contextlib import ExitStack
-from ctypes import wintypes
 
 import pytest
 import trio
 from trio.testing import MockClock
 
+from coord.internal.system.windows import file_locks, files, sockets
 from tests.windows.programs import python, run
 
 pytestmark = pytest.mark.skipif(
@@ -75,19 +74,17 @@ def test_a_path_has_at_most_259_characters(tmp_path):
         os.mkdir(longest[:248])
 
 
-def test_coord_may_lock_only_beyond_the_end_of_any_file(nested_file):
-    lock = ctypes.WinDLL("kernel32").LockFileEx
-    lock.argtypes = [wintypes.HANDLE, *[wintypes.DWORD] * 4, wintypes.LPVOID]
+def test_coords_own_function_cannot_open_a_longer_path(tmp_path):
+    with pytest.raises(FileNotFoundError, match="259 characters"):
+        files.open_file(str(tmp_path / "x").ljust(260, "x"), os.O_RDWR | os.O_CREAT)
+
+
+def test_coord_may_lock_only_beyond_the_end_of_any_file(nested_file, monkeypatch):
     with nested_file.open() as file:
-
-        def lock_at(offset):
-            overlapped = (ctypes.c_uint64 * 4)(0, 0, offset, 0)
-            handle = msvcrt.get_osfhandle(file.fileno())
-            return call_from("coord.example", lock, handle, 1, 0, 1, 0, ctypes.byref(overlapped))
-
-        assert lock_at(2**62)
+        file_locks.lock_file(file.fileno())
+        monkeypatch.setattr(file_locks, "LOCKED_OFFSET", 2**40)
         with pytest.raises(AssertionError, match="beyond the end"):
-            lock_at(2**40)
+            file_locks.lock_file(file.fileno())
 
 
 @pytest.mark.parametrize("clock", ["monotonic", "time"])
@@ -131,6 +128,11 @@ async def test_a_deadline_in_virtual_time_comes_before_the_refusal(closed_port, 
         await sock.connect(("127.0.0.1", closed_port))
 
 
+async def test_a_socket_without_retransmissions_is_refused_at_once(closed_port):
+    with pytest.raises(ConnectionRefusedError), trio.fail_after(REFUSAL_SECONDS):
+        await sockets.open_tcp_stream("127.0.0.1", closed_port)
+
+
 def test_the_server_may_not_call_select():
     with socket.socket() as sock:
         assert call_from("coord.client.example", select.select, [sock], [], [], 0) == ([], [], [])
@@ -140,9 +142,9 @@ def test_the_server_may_not_call_select():
 
 def test_select_takes_at_most_512_sockets():
     with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(513)]
+        too_many = [stack.enter_context(socket.socket()) for _ in range(513)]
         with pytest.raises(ValueError, match="too many"):
-            select.select(sockets, [], [], 0)
+            select.select(too_many, [], [], 0)
 
 
 def test_coord_may_not_set_so_reuseaddr():

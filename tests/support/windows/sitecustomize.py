@@ -7,7 +7,8 @@ It simulates these differences:
 
 - A directory cannot be renamed while any process has an open file below it.
 - A path has at most 259 characters, and the path of a new directory has at most 247.
-- A connection is refused only after two seconds of real time, even on loopback.
+- A connection is refused only after two seconds of real time, even on loopback, unless the socket has turned
+  off retransmissions with ``SIO_TCP_INITIAL_RTO``.
 - `time.monotonic` and `time.time` advance in steps of 15.6 ms.
 - `select` takes at most 512 sockets.
 
@@ -157,9 +158,10 @@ def rename(original, src, dst, **kwargs):
 
 # -- calls through ctypes -----------------------------------------------------------------------------
 
-
-def check_created_path(path, *_):
-    check_length(path)
+SIO_TCP_INITIAL_RTO = 0x98000011
+NO_SYN_RETRANSMISSIONS = 0xFE
+without_retransmissions = set()
+"""The descriptors of the sockets whose next attempt to connect is refused at once."""
 
 
 def check_locked_offset(_handle, _flags, _reserved, _length_low, _length_high, overlapped):
@@ -171,7 +173,18 @@ def check_locked_offset(_handle, _flags, _reserved, _length_low, _length_high, o
         raise AssertionError(f"a lock must begin beyond the end of any file, but its offset is {offset}")
 
 
-CHECKS = {"CreateFileW": check_created_path, "LockFileEx": check_locked_offset}
+def note_retransmissions(fileno, control_code, request, *_):
+    """Wine does not implement this request. Its third byte is the number of retransmissions."""
+    if control_code == SIO_TCP_INITIAL_RTO and ctypes.string_at(request, 3)[2] == NO_SYN_RETRANSMISSIONS:
+        without_retransmissions.add(fileno)
+
+
+CHECKS = {
+    "CreateDirectoryW": lambda path, *_: check_length(path, MAX_DIRECTORY_PATH),
+    "CreateFileW": lambda path, *_: check_length(path),
+    "LockFileEx": check_locked_offset,
+    "WSAIoctl": note_retransmissions,
+}
 
 
 class CheckedFunction:
@@ -197,6 +210,24 @@ def find_function(original, library, name):
     return CheckedFunction(function, CHECKS[name]) if name in CHECKS else function
 
 
+@replace(ctypes, "WINFUNCTYPE")
+@functools.cache
+def make_prototype(original, *args, **kwargs):
+    prototype = original(*args, **kwargs)
+
+    class CheckedPrototype(prototype):
+        _argtypes_ = prototype._argtypes_
+        _flags_ = prototype._flags_
+        _restype_ = prototype._restype_
+
+        def __new__(cls, *source):
+            function = super().__new__(cls, *source)
+            name = source[0][0] if source and isinstance(source[0], tuple) else None
+            return CheckedFunction(function, CHECKS[name]) if name in CHECKS else function
+
+    return CheckedPrototype
+
+
 # -- sockets ------------------------------------------------------------------------------------------
 
 MAX_SELECTED_SOCKETS = 512
@@ -220,28 +251,38 @@ def set_option(original, sock, level, option, value, *length):
     return original(sock, level, option, value, *length)
 
 
-def await_refusal(sock):
+def take_refusal_seconds(sock):
+    """Return how long a refusal of the socket's next attempt takes."""
+    seconds = 0 if sock.fileno() in without_retransmissions else REFUSAL_SECONDS
+    without_retransmissions.discard(sock.fileno())
+    return seconds
+
+
+def await_refusal(sock, seconds):
     """Block as long as Windows would. Return whether the refusal arrives before the socket's timeout."""
     timeout = sock.gettimeout()
-    is_in_time = timeout is None or timeout >= REFUSAL_SECONDS
-    time.sleep(REFUSAL_SECONDS if is_in_time else timeout)
+    is_in_time = not timeout or timeout >= seconds
+    if timeout != 0:
+        time.sleep(seconds if is_in_time else timeout)
     return is_in_time
 
 
 @replace(socket.socket, "connect")
 def connect(original, sock, address):
+    seconds = take_refusal_seconds(sock)
     try:
         return original(sock, address)
     except ConnectionRefusedError:
-        if sock.gettimeout() == 0 or await_refusal(sock):
+        if await_refusal(sock, seconds):
             raise
     raise TimeoutError("timed out")
 
 
 @replace(socket.socket, "connect_ex")
 def connect_ex(original, sock, address):
+    seconds = take_refusal_seconds(sock)
     status = original(sock, address)
-    if status == errno.WSAECONNREFUSED and not await_refusal(sock):
+    if status == errno.WSAECONNREFUSED and not await_refusal(sock, seconds):
         return errno.WSAEWOULDBLOCK
     return status
 
@@ -271,11 +312,14 @@ def delay_refusals(trio):
     original = trio._socket._SocketType.connect
 
     async def connect_slowly(sock, address):
+        seconds = take_refusal_seconds(sock)
+        if not seconds:
+            return await original(sock, address)
         try:
-            await original(sock, address)
+            return await original(sock, address)
         except ConnectionRefusedError:
             try:
-                await sleep_in_real_time(trio, REFUSAL_SECONDS)
+                await sleep_in_real_time(trio, seconds)
             except trio.Cancelled:
                 sock.close()  # as trio does when it cancels an attempt
                 raise

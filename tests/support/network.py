@@ -47,6 +47,7 @@ ELECTION_PORT = 3888
 LOOPBACK = "127.0.0.1"
 _WILDCARD = "0.0.0.0"
 _REAL_PREFIX = "127.0.2."
+_IP_FAMILIES = (socket.AF_INET, socket.AF_INET6)
 
 _system_bind = socket.socket.bind
 _system_connect = socket.socket.connect
@@ -190,7 +191,7 @@ class MultiHostNetwork(trio.abc.HostnameResolver):
 
     def _bind(self, sock: socket.socket, address) -> None:
         host = current_host.get()
-        if host is not None and sock.family != socket.AF_UNIX:
+        if host is not None and sock.family in _IP_FAMILIES:
             ip, port = self._ip_of(address[0] or _WILDCARD), address[1]
             if ip != _WILDCARD and not host.has(ip):
                 raise _os_error(errno.EADDRNOTAVAIL)
@@ -200,7 +201,7 @@ class MultiHostNetwork(trio.abc.HostnameResolver):
         _system_bind(sock, address)
 
     def _connect(self, sock: socket.socket, address) -> None:
-        if sock.family == socket.AF_UNIX:
+        if sock.family not in _IP_FAMILIES:
             _system_connect(sock, address)
             return
         host, ip = current_host.get(), self._ip_of(address[0])

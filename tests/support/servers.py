@@ -37,12 +37,15 @@ import benchmarks.harness.java
 from benchmarks.harness.java import ZOOKEEPER, missing_zookeeper
 from benchmarks.harness.servers import Flavour
 from benchmarks.harness.wire import serves
+from coord.internal.system.sockets import allow_rebinding
 from coord.operating.commands.ensemble import NON_EPHEMERAL_PORTS
 from tests.support.forking.forked_process import ForkedProcess, can_fork
 from tests.support.tools import require
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 HOST = "127.0.0.1"
+KILL_SIGNAL = signal.SIGTERM if sys.platform == "win32" else signal.SIGKILL
+"""The signal with which `Popen.send_signal` kills a process."""
 FAST_STARTUP_OPTIONS = ("-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto")
 
 
@@ -103,7 +106,7 @@ def free_port() -> int:
     """
     for port in islice(_our_ports(), PORTS_PER_BLOCK):
         with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            allow_rebinding(probe)
             try:
                 probe.bind((HOST, port))
                 probe.listen()  # with SO_REUSEADDR, `bind` alone may succeed on a port in use
@@ -156,7 +159,7 @@ class ServerProcess:
         self._properties = dict(properties or {})
         self.config = {
             "tickTime": "2000",
-            "dataDir": str(directory / "data"),
+            "dataDir": (directory / "data").as_posix(),
             "clientPort": str(self.port),
             "clientPortAddress": HOST,
             "maxClientCnxns": "0",
@@ -209,12 +212,14 @@ class ServerProcess:
         return self.process
 
     def stop(self) -> int:
-        """Send SIGTERM and return the exit status. A process that does not exit is killed."""
+        """Send SIGTERM and return the exit status. A process that does not exit is killed.
+
+        Windows has no such signal, so the process is killed at once there."""
         return self._end(signal.SIGTERM)
 
     def kill(self) -> int:
         """Send SIGKILL, to simulate a crash."""
-        return self._end(signal.SIGKILL)
+        return self._end(KILL_SIGNAL)
 
     def restart(self) -> Self:
         self.stop()

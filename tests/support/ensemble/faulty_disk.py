@@ -71,7 +71,7 @@ def resolve(file: Path, host, port, family=0, type=0, proto=0, flags=0):  # noqa
     return GETADDRINFO(name, port, family, type, proto, flags | socket.AI_NUMERICHOST)
 
 
-WRITE = os.pwrite
+WRITE = getattr(os, "pwrite", None)  # On Windows, this module is imported but never run.
 GETADDRINFO = socket.getaddrinfo
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final
 
 from coord.internal.logs import fields
+from coord.internal.system.sockets import check_port_is_free
 from coord.limits import LISTEN_BACKLOG
 
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ def listen(address: str, port: int, backlog: int = 0, *, shared: bool = False) -
     host name, this call may block on DNS. Port 0 selects a free port, and a `backlog` of 0 or less selects
     coord's default. `shared` sets SO_REUSEPORT, so that the kernel spreads clients over several processes.
     """
+    check_port_is_free(address, port)
     backlog = backlog if backlog > 0 else LISTEN_BACKLOG
     family = socket.AF_INET6
     if is_wildcard(address) and socket.has_dualstack_ipv6():

@@ -49,13 +49,13 @@ class LocalServer:
         self._process = await start_process(self._member)
 
     async def kill(self) -> None:
-        """Send SIGKILL, and wait until the process has exited."""
+        """Kill the process as SIGKILL does, and wait until it has exited."""
         if self._process is not None:
             self._process.kill()
             await stop_process(self._process)
 
     async def stop(self) -> None:
-        """Stop the server with SIGTERM."""
+        """Stop the server cleanly."""
         if self._process is not None:
             await stop_process(self._process)
 

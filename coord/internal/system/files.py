@@ -21,6 +21,7 @@ __all__ = [
     "sync_data",
     "sync_read_only_file",
     "temporary_directory",
+    "truncate",
     "update_access_time",
     "write_all",
 ]

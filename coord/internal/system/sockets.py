@@ -7,4 +7,10 @@ if sys.platform == "win32":
 else:
     from coord.internal.system.posix.sockets import *
 
-__all__ = ["CAN_LISTEN_WHILE_RESERVED", "allow_rebinding", "describe_socket_error", "open_tcp_stream"]
+__all__ = [
+    "CAN_LISTEN_WHILE_RESERVED",
+    "allow_rebinding",
+    "check_port_is_free",
+    "describe_socket_error",
+    "open_tcp_stream",
+]

@@ -55,6 +55,10 @@ def write_all(fd: int, data: bytes, offset: int) -> None:
         view, offset = view[count:], offset + count
 
 
+def truncate(fd: int, size: int) -> None:
+    os.ftruncate(fd, size)
+
+
 def sync_data(fd: int) -> None:
     """Make the contents and the size of an open file durable."""
     if sys.platform == "darwin":

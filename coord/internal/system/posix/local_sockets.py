@@ -58,13 +58,14 @@ def connect_in(directory: str | Path, socket_name: str = SOCKET) -> socket.socke
 
 
 def admit_client(sock: socket.socket) -> int | None:
-    """Return the pid of an accepted client, 0 if that is unknown, or None if the client must be refused. The
-    socket's mode has already kept other users out."""
+    """Return the pid of an accepted client, 0 if that is unknown, or None if the client must be refused.
+    Raises `OSError` if the client is gone. Here, the socket's mode has already kept other users out."""
     return peer_credentials(sock).process
 
 
 def is_trusted_server(sock: socket.socket) -> bool:
-    """Return whether the server at the other end runs as this user or as root."""
+    """Return whether the server at the other end runs as this user or as root. Raises `OSError` if that
+    cannot be established."""
     return peer_credentials(sock).user in (0, os.geteuid())
 
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import socket
 import sys
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-import trio
+if TYPE_CHECKING:
+    import trio
 
 CAN_LISTEN_WHILE_RESERVED: Final = sys.platform == "linux"
 """Whether one socket can listen on a port while another one is bound to it, after `allow_rebinding`."""
@@ -15,12 +16,19 @@ CAN_LISTEN_WHILE_RESERVED: Final = sys.platform == "linux"
 
 async def open_tcp_stream(host: str, port: int) -> trio.SocketStream:
     """Like `trio.open_tcp_stream`. A closed port of this machine is reported at once."""
+    import trio  # the offline commands need this module, but not trio
+
     return await trio.open_tcp_stream(host, port)
 
 
 def allow_rebinding(sock: socket.socket) -> None:
     """Let the socket bind a port on which an earlier server has left connections in TIME_WAIT."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+
+def check_port_is_free(address: str, port: int) -> None:
+    """Raise `OSError` if another socket listens on the port and `bind` would not report that. On Linux, it
+    always does."""
 
 
 def describe_socket_error(number: int) -> str:

@@ -21,6 +21,7 @@ ERROR_LOCK_VIOLATION: Final = 33
 ERROR_INVALID_PARAMETER: Final = 87
 ERROR_INSUFFICIENT_BUFFER: Final = 122
 ERROR_DIR_NOT_EMPTY: Final = 145
+ERROR_USER_MAPPED_FILE: Final = 1224
 
 
 def declare(library: str, name: str, result: Any, *parameters: Any) -> Callable[..., Any]:

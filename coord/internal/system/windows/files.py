@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from ctypes import c_ssize_t, c_void_p
-from ctypes.wintypes import DWORD, HANDLE, LPCWSTR
+from ctypes.wintypes import BOOL, DWORD, HANDLE, LPCWSTR
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, Literal, TypeVar
@@ -46,12 +46,13 @@ _IN_USE: Final = (api.ERROR_SHARING_VIOLATION, api.ERROR_ACCESS_DENIED, api.ERRO
 _create_file = api.declare(
     "kernel32", "CreateFileW", c_ssize_t, LPCWSTR, DWORD, DWORD, c_void_p, DWORD, DWORD, HANDLE
 )
+_set_end_of_file = api.declare_checked("kernel32", "SetEndOfFile", BOOL, HANDLE)
 
 
 def open_file(path: str | Path, flags: int, mode: int = 0o777) -> int:
     """A new file inherits the access control list of its directory, so `mode` is ignored."""
     attempt = partial(_open, path, flags, _FILE_ATTRIBUTE_NORMAL)
-    return _retry(attempt, api.ERROR_SHARING_VIOLATION)
+    return _retry(attempt, api.ERROR_SHARING_VIOLATION, api.ERROR_USER_MAPPED_FILE)
 
 
 def _open(path: str | Path, flags: int, attributes: int) -> int:
@@ -88,7 +89,7 @@ def open_without_waiting(opener: Callable[[str, int], int], path: str, flags: in
 
 @contextmanager
 def hold_directory(directory: Path) -> Iterator[Path | int]:
-    """NTFS does not reuse the ID of a deleted directory, so nothing needs to stay open."""
+    """In practice, NTFS does not reuse the ID of a deleted directory, so nothing needs to stay open."""
     yield directory
 
 
@@ -102,6 +103,12 @@ def write_all(fd: int, data: bytes, offset: int) -> None:
     view = memoryview(data)
     while view:
         view = view[os.write(fd, view) :]
+
+
+def truncate(fd: int, size: int) -> None:
+    """A file cannot shrink while another program maps it. `os.ftruncate` would hide that error's code."""
+    os.lseek(fd, size, os.SEEK_SET)
+    _retry(partial(_set_end_of_file, msvcrt.get_osfhandle(fd)), api.ERROR_USER_MAPPED_FILE)
 
 
 def sync_data(fd: int) -> None:

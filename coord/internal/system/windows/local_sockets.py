@@ -39,10 +39,13 @@ def listen_in(directory: Path, socket_name: str = SOCKET) -> Iterator[socket.soc
         _, port = listener.getsockname()
         fd = files.open_file(directory / socket_name, os.O_RDWR | os.O_CREAT)
         try:
-            os.ftruncate(fd, 0)
+            files.truncate(fd, 0)
             files.write_all(fd, f"{port} {os.getpid()}\n".encode(), 0)
             file_locks.lock_file(fd, wait=True)  # a client may be probing the lock
-            yield listener
+            try:
+                yield listener
+            finally:
+                file_locks.unlock_file(fd)  # Closing may release the lock late.
         finally:
             os.close(fd)
 
@@ -88,24 +91,22 @@ def admit_client(sock: socket.socket) -> int | None:
     try:
         client = tcp_table.find_peer(sock)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return client.pid if _is_own_process(client) else None
+        with accounts.hold_process(client.pid):
+            has_reused_pid = 0 < client.opened_at < accounts.started_at(client.pid)
+            return client.pid if not has_reused_pid and _runs_as_this_user(client.pid) else None
+    except (ConnectionError, ProcessLookupError):
+        raise
     except OSError:
         return None
 
 
 def is_trusted_server(sock: socket.socket) -> bool:
     """The listener stands for the server, because the connection may not have been accepted yet."""
-    try:
-        return _is_own_process(tcp_table.find_listener(sock.getpeername()))
-    except OSError:
-        return False
+    return _runs_as_this_user(tcp_table.find_listener(sock.getpeername()).pid)
 
 
-def _is_own_process(owner: tcp_table.Owner) -> bool:
-    """Return whether a process of this user has opened the socket. Raises `OSError` if that is unknown."""
-    with accounts.hold_process(owner.pid):
-        has_reused_pid = 0 < owner.opened_at < accounts.started_at(owner.pid)
-        return not has_reused_pid and accounts.user_of(owner.pid) == accounts.user_of(os.getpid())
+def _runs_as_this_user(pid: int) -> bool:
+    return accounts.user_of(pid) == accounts.user_of(os.getpid())
 
 
 def pid_namespace() -> str:

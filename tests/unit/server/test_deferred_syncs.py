@@ -31,27 +31,28 @@ from coord.wire.records import ConnectRequest, decode_connect_reply
 from coord.zab.interfaces import Epochs, WriteBatch
 from recipes import Lock
 from tests.support.local_in_process import local_config, running
-from tests.support.syncs import replace_syncs
+from tests.support.syncs import DATA_SYNC, replace_syncs
 from tests.support.waiting import time_limit, until
 from tests.unit.storage.crashes import Crashes
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="observes fdatasync, which macOS lacks")
+pytestmark = pytest.mark.skipif(sys.platform == "darwin", reason="observes fdatasync, which macOS lacks")
 
 PAGE_BYTES = 4096
 
 
 @pytest.fixture
-def syncs(monkeypatch):
+def syncs(tmp_path, monkeypatch):
     """The contents of the log segment at each of its completed syncs."""
-    contents, fdatasync = [], os.fdatasync
+    contents = []
+    sync = getattr(os, DATA_SYNC)
 
     def recording(fd):
-        fdatasync(fd)
-        if "/log/log." in (path := os.readlink(f"/proc/self/fd/{fd}")):
-            with open(path, "rb") as file:
-                contents.append(file.read())
+        sync(fd)
+        synced = os.fstat(fd)
+        segments = tmp_path.rglob("log/log.*")
+        contents.extend(path.read_bytes() for path in segments if os.path.samestat(path.stat(), synced))
 
-    monkeypatch.setattr(os, "fdatasync", recording)
+    monkeypatch.setattr(os, DATA_SYNC, recording)
     return contents
 
 
@@ -194,7 +195,8 @@ async def test_only_persistent_writes_wait_for_a_sync(tmp_path, syncs, without_t
 
 async def test_coord_serve_syncs_every_write(tmp_path, syncs, without_timers):
     """Its clients may use the same socket."""
-    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=0\nclientPortAddress=127.0.0.1\n")
+    settings = f"dataDir={tmp_path.as_posix()}\nclientPort=0\nclientPortAddress=127.0.0.1\n"
+    (tmp_path / "zoo.cfg").write_text(settings)
     async with running(read_config(tmp_path / "zoo.cfg", {})), coord.connect(f"local:{tmp_path}") as zk:
         await cycle_lock(zk, 1)
         syncs.clear()
@@ -210,6 +212,7 @@ def test_a_server_with_ports_cannot_defer_syncs(tmp_path, remote):
         replace(local_config(tmp_path), **remote)
 
 
+@pytest.mark.posix("forks the server, which Windows cannot do")
 async def test_a_snapshot_from_memory_is_not_ahead_of_the_log(tmp_path, syncs, without_timers):
     async with (
         running(local_config(tmp_path)) as server,
@@ -241,7 +244,7 @@ async def test_a_failed_sync_keeps_the_directory_locked(
             async with coord.connect(f"local:{tmp_path}", timeout=7) as holder:
                 await holder.create("/held", ephemeral=ephemeral)
                 handle = await holder.detach()
-            monkeypatch.setattr(os, "fdatasync", fail)
+            monkeypatch.setattr(os, DATA_SYNC, fail)
             if failing == "write":
                 async with coord.connect(f"local:{tmp_path}", session=handle) as zk:
                     with suppress(coord.ConnectionLost):

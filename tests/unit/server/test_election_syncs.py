@@ -23,6 +23,7 @@ from coord.wire.records import Op
 from coord.zab.history import epoch_of
 from coord.zab.interfaces import Epochs, WriteBatch
 from coord.zab.timing import Timing
+from tests.support.syncs import DATA_SYNC
 from tests.unit.server.test_recovery import HISTORY, config, is_recovering, write_history
 from tests.unit.storage.crashes import Crashes
 from tests.unit.storage.test_scenarios import NEW, install_of
@@ -157,7 +158,7 @@ def test_epochs_whose_sync_has_failed_are_durable_after_the_next_start(
 
     with closing(Log.open(root / "coord" / "log")) as log, Crashes(root, tmp_path / "crashed") as crashes:
         with monkeypatch.context() as patch:
-            patch.setattr(os, "fdatasync", fail)
+            patch.setattr(os, DATA_SYNC, fail)
             with pytest.raises(StorageFailed):
                 count_syncs(log, root / "coord", WriteBatch(1, epochs=Epochs(2, 1)))
         cached = (root / "coord" / "epochs").read_bytes()

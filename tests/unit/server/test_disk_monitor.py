@@ -98,14 +98,23 @@ async def test_an_idle_member_keeps_testing_its_disk(tmp_path: Path, autojump_cl
     assert saved_at[2] - saved_at[0] >= WATERMARK_IDLE_SECONDS
 
 
-@pytest.mark.parametrize("is_replaced", [False, True])
-async def test_the_watermark_is_saved_only_in_the_members_own_directory(tmp_path: Path, is_replaced):
+@pytest.mark.parametrize(
+    "change",
+    [
+        None,
+        "renamed",
+        pytest.param("deleted", marks=pytest.mark.posix("Wine reuses a directory's ID, unlike NTFS")),
+    ],
+)
+async def test_the_watermark_is_saved_only_in_the_members_own_directory(tmp_path: Path, change):
     directory = tmp_path / "coord"
     directory.mkdir()
     pinned = PinnedDirectories()
     with pinned.pin(directory):
-        if is_replaced:
+        if change == "renamed":
+            directory.rename(tmp_path / "former")
+        elif change == "deleted":
             directory.rmdir()
-            directory.mkdir()
+        directory.mkdir(exist_ok=True)
         await _save_watermark(directory, 5, DiskActivity(), pinned, sync=False)
-    assert (directory / COMMITTED).exists() != is_replaced
+    assert (directory / COMMITTED).exists() == (change is None)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -79,7 +80,7 @@ async def test_a_member_refuses_a_leader_that_lacks_its_write(configs, tmp_path,
             await create(majority, "/more")
             assert not third.replica.serving
     said = next(record for record in caplog.records if "refuses to follow" in record.message).fields
-    assert f"mv {root(configs, 3)} {root(configs, 3)}.diverged" in said["to_recover"]
+    assert shlex.join(["mv", str(root(configs, 3)), f"{root(configs, 3)}.diverged"]) in said["to_recover"]
     assert said["its_history"] != said["own_history"]
     assert "another member's history has diverged" in caplog.text
     assert "/lost" in salvage.read_disk(configs[3]).machine.tree.nodes

@@ -55,7 +55,7 @@ async def test_members_can_connect_over_ipv4_and_ipv6(address: str, host: str) -
         member.stop()
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
+@pytest.mark.skipif(sys.platform == "darwin", reason="on macOS, the loopback interface has one address")
 async def test_a_name_that_resolves_to_loopback_causes_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     """Debian writes ``127.0.1.1 zk-1`` into /etc/hosts of the machine zk-1."""
     Names().addresses["zk-1"] = "127.0.1.1"

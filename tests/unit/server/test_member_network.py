@@ -115,7 +115,7 @@ async def test_an_observer_follows() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the loopback interface has one address")
+@pytest.mark.skipif(sys.platform == "darwin", reason="on macOS, the loopback interface has one address")
 async def test_observers_use_observer_masters_and_fail_over(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         member_addresses, "ATTEMPTS_BEFORE_LEADER", 1 << 30
@@ -745,6 +745,7 @@ async def a_link(
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
     ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, NARROW_BYTES)
+    theirs.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, NARROW_BYTES)  # On Windows, the pair uses TCP.
     async with (
         watching() as sockets,
         trio.SocketStream(trio.socket.from_stdlib_socket(theirs)) as other_end,
@@ -841,7 +842,7 @@ async def test_history_is_read_with_backpressure() -> None:
 
 async def test_reading_history_stops_when_the_link_ends() -> None:
     async def endless() -> bytes:
-        return b"more"
+        return b"more" * 1000
 
     async with a_link() as (link, _), trio.open_nursery() as nursery:
         nursery.start_soon(link.run, nothing)

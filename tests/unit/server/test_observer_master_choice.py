@@ -22,7 +22,7 @@ from tests.support.servers import free_ports
 from tests.unit.server.members import TICK_SECONDS, configs_of, running_ensemble
 
 pytestmark = pytest.mark.skipif(
-    sys.platform != "linux", reason="elsewhere, the loopback interface has one address"
+    sys.platform == "darwin", reason="on macOS, the loopback interface has one address"
 )
 
 OBSERVER = 4

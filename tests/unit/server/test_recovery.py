@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import shlex
 import shutil
+import sys
 from dataclasses import replace
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any
 from zlib import crc32
 
@@ -147,6 +150,7 @@ def test_a_start_without_the_log_volume_changes_nothing(tmp_path: Path, members:
     with pytest.raises(LogVolumeMissing, match="mount the volume"), recover(two_disks):
         pass
     assert files_in(tmp_path) == before
+    (tmp_path / "log").rmdir()
     (tmp_path / "volume").rename(tmp_path / "log")
     assert not is_recovering(two_disks)
 
@@ -401,7 +405,9 @@ def test_files_of_a_later_version_are_left_alone(tmp_path: Path) -> None:
 
 
 def refuse_to_open(monkeypatch: pytest.MonkeyPatch, refused: Path, why: int) -> None:
-    opened, opened_by_fd = Path.open, os.open
+    opener = "coord.internal.system.windows.files._open" if sys.platform == "win32" else "os.open"
+    opened = Path.open
+    opened_by_fd = resolve_name(opener)
 
     def open_path(path: Path, *args: Any, **options: Any) -> Any:
         if path == refused:
@@ -409,12 +415,12 @@ def refuse_to_open(monkeypatch: pytest.MonkeyPatch, refused: Path, why: int) -> 
         return opened(path, *args, **options)
 
     def open_fd(path: Any, *args: Any, **options: Any) -> int:
-        if path == refused:
+        if Path(path) == refused:
             raise OSError(why, os.strerror(why))
         return opened_by_fd(path, *args, **options)
 
     monkeypatch.setattr(Path, "open", open_path)
-    monkeypatch.setattr(os, "open", open_fd)
+    monkeypatch.setattr(opener, open_fd)
 
 
 def test_a_sector_that_cannot_be_read_is_damage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -430,10 +436,11 @@ def test_a_sector_that_cannot_be_read_is_damage(tmp_path: Path, monkeypatch: pyt
 
 def test_two_servers_do_not_share_the_directory_of_their_logs(tmp_path: Path) -> None:
     first, second = (Config(data_dir=tmp_path / name, data_log_dir=tmp_path / "log") for name in ("a", "b"))
-    used = pytest.raises(DirectoryInUse, match=f"{tmp_path}/log/coord is in use by process")
+    used = pytest.raises(DirectoryInUse, match=re.escape(f"{tmp_path / 'log/coord'} is in use by process"))
     with recover(first), used, recover(second):
         pass
-    with pytest.raises(WrongDisk, match=f"whose dataDir is {tmp_path}/a, not {tmp_path}/b"), recover(second):
+    mismatch = re.escape(f"whose dataDir is {first.data_dir}, not {second.data_dir}")
+    with pytest.raises(WrongDisk, match=mismatch), recover(second):
         pass
     with recover(replace(second, data_log_dir=None)):
         pass

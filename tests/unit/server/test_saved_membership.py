@@ -42,7 +42,7 @@ class MemberHost:
         self.data.mkdir(exist_ok=True)
         (self.data / "myid").write_text(str(me))
         lines = "\n".join(LINES[member_id] for member_id in listed)
-        text = f"dataDir={self.data}\nclientPort=2181\nstandaloneEnabled=false\n{more}\n{lines}\n"
+        text = f"dataDir={self.data.as_posix()}\nclientPort=2181\nstandaloneEnabled=false\n{more}\n{lines}\n"
         self.file.write_text(text)
         return load_config(self.file)
 
@@ -134,7 +134,7 @@ def test_missing_server_lines_do_not_make_a_member_standalone(machine: MemberHos
     machine.log_change(config, 1 << 32 | 1, 1, 2, 3)
     without = machine.config()
     with pytest.raises(
-        MembershipMismatch, match=r"data/coord this server is a member(.|\n)*server.3=127.0.0.1:1003"
+        MembershipMismatch, match=r"data[/\\]coord this server is a member(.|\n)*server.3=127.0.0.1:1003"
     ):
         recover(without).__enter__()
     machine.replace_disk()

@@ -119,6 +119,7 @@ async def test_segments_that_are_not_archived_yet_are_kept(tmp_path: Path) -> No
     assert all(segment.path.exists() for segment in closed)
 
 
+@pytest.mark.posix("forks the server, which Windows cannot do")
 async def test_a_failing_fork_does_not_harm_the_server() -> None:
     def fail() -> None:
         raise RuntimeError("no more")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import errno
 import os
 import socket
 import struct
@@ -62,7 +63,7 @@ async def test_exceptions_of_the_block_pass_through_unchanged() -> None:
 
 async def test_a_port_in_use_raises_an_error() -> None:
     async with embedded_server() as server:
-        with pytest.raises(OSError, match="in use"):
+        with pytest.raises(OSError, check=lambda error: error.errno == errno.EADDRINUSE):
             async with embedded_server(port=server.port):
                 pass
 

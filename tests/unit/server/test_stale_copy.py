@@ -23,6 +23,8 @@ from tests.unit.storage.test_scenarios import held, proposal, zxid, zxids
 
 WARNING = "the next start may not notice missing writes"
 
+swaps_directories = pytest.mark.posix("renames the directory of a running server, which Windows refuses")
+
 
 @pytest.fixture(autouse=True)
 def patient_stop(monkeypatch):
@@ -77,6 +79,7 @@ def stop_on_a_stale_copy(data, replaced=None, log_dir=None):
 
 
 @pytest.mark.parametrize("name", ["data", "data/coord", "data/coord/log"])
+@swaps_directories
 def test_a_stale_copy_is_refused_until_the_former_directory_is_back(data, tmp_path, name):
     stop_on_a_stale_copy(data, tmp_path / name)
     for _ in range(2):
@@ -86,6 +89,7 @@ def test_a_stale_copy_is_refused_until_the_former_directory_is_back(data, tmp_pa
     assert held(data) == zxids(1, 1, 3)
 
 
+@swaps_directories
 def test_a_stale_copy_of_the_log_volume_is_refused(data, tmp_path):
     logs = tmp_path / "logs"
     stop_on_a_stale_copy(data, logs, logs)
@@ -94,6 +98,7 @@ def test_a_stale_copy_of_the_log_volume_is_refused(data, tmp_path):
 
 
 @pytest.mark.usefixtures("clock")
+@swaps_directories
 def test_a_stale_copy_serves_after_a_salvage(data, tmp_path):
     stop_on_a_stale_copy(data)
     zoo_cfg = tmp_path / "zoo.cfg"
@@ -104,6 +109,7 @@ def test_a_stale_copy_serves_after_a_salvage(data, tmp_path):
         assert "/100000002" in recovered.machine.tree.nodes
 
 
+@swaps_directories
 def test_a_complete_copy_serves(data):
     with running(data) as (_, write):
         assert write(1)
@@ -112,6 +118,7 @@ def test_a_complete_copy_serves(data):
     assert held(data) == zxids(1, 1, 2)
 
 
+@swaps_directories
 def test_a_failed_write_is_not_expected_in_a_copy(data):
     def fail(fd):
         raise OSError(errno.EIO, "Input/output error")
@@ -127,6 +134,7 @@ def test_a_failed_write_is_not_expected_in_a_copy(data):
 
 
 @pytest.mark.parametrize("hides_own_copy", [False, True])
+@swaps_directories
 def test_a_volume_that_is_mounted_late_stays_untouched(data, tmp_path, hides_own_copy):
     volume = tmp_path / "volume"
     with running(volume) as (_, write):
@@ -151,6 +159,7 @@ def test_an_ordinary_stop_does_not_write_the_extent(data, caplog):
     assert WARNING not in caplog.text
 
 
+@swaps_directories
 def test_a_read_only_copy_does_not_hide_the_reason_for_the_stop(data, monkeypatch, caplog):
     def refuse(*arguments):
         raise OSError(errno.EROFS, "Read-only file system")
@@ -166,6 +175,7 @@ def test_a_read_only_copy_does_not_hide_the_reason_for_the_stop(data, monkeypatc
     assert WARNING in caplog.text
 
 
+@swaps_directories
 def test_a_copy_is_marked_before_any_sync_that_could_hang(data, monkeypatch):
     extents = []
     with running(data) as (_, write):

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import gc
 import logging
-import os
-import resource
 import signal
+import sys
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,6 +25,10 @@ from coord.storage.segments import PREALLOCATE_BYTES
 from tests.support.servers import HOST, free_port, free_ports
 from tests.support.waiting import WAIT_SECONDS, until
 
+STOP_SIGNAL = signal.SIGINT if sys.platform == "win32" else signal.SIGTERM
+IMPOSSIBLE_DIRECTORY = Path("C:/no?/data" if sys.platform == "win32" else "/proc/nobody/makes/directories")
+"""Windows allows no question mark in a name. On macOS, / is read-only."""
+
 
 def member(directory: Path) -> Config:
     """One of two voters, whose vote alone decides, so it needs no other process here."""
@@ -44,6 +47,8 @@ def member(directory: Path) -> Config:
 @contextmanager
 def full_disk() -> Iterator[None]:
     """Limit the size of files, so that a large write fails halfway, as on a full disk."""
+    import resource  # Windows lacks this module.
+
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (PREALLOCATE_BYTES + 100_000, hard))
     try:
@@ -58,6 +63,7 @@ async def write_forever(zk: coord.Client) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.posix("fills the disk with RLIMIT_FSIZE, which Windows lacks")
 async def test_a_member_returns_when_its_disk_works_again(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -81,7 +87,7 @@ async def test_a_member_returns_when_its_disk_works_again(
                 assert old_state() is None, "the memory is needed for the new one"
             assert (await zk.get("/a"))[0] == bytes(50_000), "it keeps its data"
             assert len(steps()) == 3, steps()
-        os.kill(os.getpid(), signal.SIGTERM)
+        signal.raise_signal(STOP_SIGNAL)
     gc.unfreeze()
 
 
@@ -109,6 +115,7 @@ async def test_a_member_that_only_needs_a_restart_restarts_at_once(
 
 
 @pytest.mark.slow
+@pytest.mark.posix("renames the directory of a running server, which Windows refuses")
 async def test_a_member_waits_for_a_disk_that_was_unmounted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -134,11 +141,11 @@ async def test_a_member_waits_for_a_disk_that_was_unmounted(
 
 async def test_signals_end_a_member_that_waits_for_its_disk(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    nowhere = member(Path("/proc/nobody/makes/directories/here"))  # on macOS, / is read-only
+    nowhere = member(IMPOSSIBLE_DIRECTORY)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve, Supervisor(nowhere, backoff=Backoff(0.01, 0.02)))
         await until(lambda: "the disk is still failing" in caplog.messages)
-        os.kill(os.getpid(), signal.SIGTERM)
+        signal.raise_signal(STOP_SIGNAL)
     gc.unfreeze()
 
 

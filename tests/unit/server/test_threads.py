@@ -97,6 +97,7 @@ async def test_old_files_are_deleted(tmp_path: Path) -> None:
     log.close()
 
 
+@pytest.mark.posix("forks the server, which Windows cannot do")
 async def test_a_forked_process_is_not_left_as_a_zombie() -> None:
     with no_threads():
         answering, streaming = ForkedProcess(lambda: 1), ForkedStream(lambda: [b"some"])

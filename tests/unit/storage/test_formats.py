@@ -28,7 +28,7 @@ SAMPLES = {"one": [1], "one-killed": [1], "three": [1, 2, 3], "three-killed": [1
 
 
 def config_of(directory: Path, one: int) -> Config:
-    names = {"folder": str(directory)}
+    names = {"folder": directory.as_posix()}
     for place, what in enumerate(("client", "peer", "vote"), 1):
         names |= {f"{what}{member}": str(1000 * place + member) for member in (1, 2, 3)}
     file = directory / "zoo.cfg"
@@ -64,7 +64,7 @@ def znodes(machine: Machine) -> Iterator[tuple[str, dict[str, Any]]]:
 @pytest.mark.parametrize("version", [1, 5])
 def test_a_released_format_opens_whole(tmp_path: Path, version: int, sample: str) -> None:
     unpack(FORMATS / f"format-{version}.tar.xz", tmp_path)
-    expected = json.loads((tmp_path / "contents.json").read_text())["samples"][sample]
+    expected = json.loads((tmp_path / "contents.json").read_bytes())["samples"][sample]
     load = expected.get("load") or {"asked": 0, "unanswered": []}
     acknowledged = set(range(load["asked"])) - set(load["unanswered"])
     incomplete = []

@@ -35,6 +35,9 @@ def delete_segment(log: Log, first_zxid: int) -> None:
     segment_path(log.directory, first_zxid).unlink()
 
 
+needs_symlinks = pytest.mark.posix("creates a symbolic link, which needs a privilege on Windows")
+
+
 def list_a_deleted_file(path: Path) -> None:
     """A dangling link behaves like a file that is deleted after its directory was listed."""
     path.symlink_to("deleted")
@@ -106,12 +109,14 @@ def test_other_errors_of_a_deletion_are_reported(tmp_path: Path, delete) -> None
         delete([tmp_path / "directory"])
 
 
+@needs_symlinks
 def test_the_space_for_a_snapshot_is_estimated_from_the_remaining_files(log: Log, tmp_path: Path) -> None:
     list_a_deleted_file(segment_path(log.directory, 41))
     assert FreeSpace(tmp_path / "snapshots", log.directory, free=lambda _: 100).is_low()
 
 
 @pytest.mark.parametrize("reached", [0, 10], ids=["after a gap", "without a gap"])
+@needs_symlinks
 def test_old_files_may_be_deleted_from_an_archive_while_it_is_updated(
     log: Log, tmp_path: Path, reached: int
 ) -> None:
@@ -124,6 +129,7 @@ def test_old_files_may_be_deleted_from_an_archive_while_it_is_updated(
     assert [snapshot.zxid for snapshot in snapshots.all_valid(tmp_path / "archive")] == [40]
 
 
+@needs_symlinks
 def test_inspect_skips_a_segment_that_was_purged_after_the_listing(tmp_path: Path, capsys) -> None:
     (tmp_path / "coord/log").mkdir(parents=True)
     list_a_deleted_file(segment_path(tmp_path / "coord/log", 1))

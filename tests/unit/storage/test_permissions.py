@@ -17,8 +17,12 @@ from coord.storage.log import Log
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op
 
+pytestmark = pytest.mark.posix("checks owners and modes, whereas Windows has access control lists")
+
 SERVICE = 12_345
-only_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+only_root = pytest.mark.skipif(
+    hasattr(os, "geteuid") and os.geteuid() != 0, reason="only root can give files away"
+)
 
 
 @only_root

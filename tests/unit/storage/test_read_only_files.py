@@ -1,11 +1,11 @@
 """An archived file is a hard link, so a write-protected archive makes the server's own files read-only."""
 
-import fcntl
 import os
 from pathlib import Path
 
 import pytest
 
+from coord.internal.system.file_locks import lock_file
 from coord.operating.backups.archive_files import _locked
 from coord.storage import snapshots
 from coord.storage.files import StorageFailed, delete_large_files
@@ -16,13 +16,14 @@ from tests.unit.storage.test_permissions import SERVICE
 @pytest.fixture
 def directory(tmp_path, monkeypatch):
     """A directory of a user who must obey file modes. It is relative, because its parents may be root's."""
-    user = os.geteuid()
+    is_root = hasattr(os, "geteuid") and os.geteuid() == 0
     monkeypatch.chdir(tmp_path)
-    if user == 0:
+    if is_root:
         os.chown(tmp_path, SERVICE, SERVICE)
         os.seteuid(SERVICE)
     yield Path()
-    os.seteuid(user)
+    if is_root:
+        os.seteuid(0)
 
 
 def read_only_segment(directory, tail=b""):
@@ -46,7 +47,7 @@ def test_a_read_only_log_is_opened_and_purged(directory):
 
 def test_a_torn_write_in_a_read_only_segment_is_not_left_there(directory):
     read_only_segment(directory, b"torn")
-    with pytest.raises(StorageFailed, match="Permission denied"):
+    with pytest.raises(StorageFailed, match=r"(Permission|Access( is)?) denied"):
         Log.open(directory)
 
 
@@ -62,4 +63,4 @@ def test_a_read_only_snapshot_is_purged_unless_it_is_being_read(directory):
 def test_an_archive_with_a_read_only_lock_file_is_locked(directory):
     (directory / "lock").touch(0o400)
     with _locked(directory), pytest.raises(BlockingIOError), (directory / "lock").open("rb") as other:
-        fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock_file(other.fileno())

@@ -33,5 +33,5 @@ def test_a_later_version_may_add_fields(tmp_path: Path) -> None:
     (tmp_path / "version").write_text("not a version")
     assert metadata_files.load_version(tmp_path) == "", "nothing depends on it"
     metadata_files.save_version(tmp_path, "1.0")
-    with pytest.raises(UnknownFormat, match=r"/x: odd; coord 1\.0 wrote"), add_version_hint(tmp_path):
+    with pytest.raises(UnknownFormat, match=r"[/\\]x: odd; coord 1\.0 wrote"), add_version_hint(tmp_path):
         raise UnknownFormat(tmp_path / "x", 0, "odd")

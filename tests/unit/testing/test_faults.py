@@ -93,6 +93,7 @@ def test_a_socket_behind_a_shut_gate_neither_sends_nor_receives() -> None:
         assert there.recv(10) == b"now"
 
 
+@pytest.mark.posix("chooses a socket's number with dup2, which takes no sockets on Windows")
 async def test_the_end_of_a_socket_is_held_back_but_not_the_next_one_with_its_number(
     autojump_clock: MockClock,
 ) -> None:

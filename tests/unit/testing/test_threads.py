@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import gc
 import os
 import shutil
@@ -326,7 +327,8 @@ def test_the_block_raises_the_error_of_a_failed_server(tmp_path: Path) -> None:
 
 
 def test_a_server_that_cannot_start_raises_an_error(server: ServerHandle) -> None:
-    with pytest.raises(OSError, match="in use"), server_in_thread(port=server.port):
+    in_use = pytest.raises(OSError, check=lambda error: error.errno == errno.EADDRINUSE)
+    with in_use, server_in_thread(port=server.port):
         pass
     with pytest.raises(TypeError, match="unknown server setting"), server_in_thread(nonsense=1):
         pass

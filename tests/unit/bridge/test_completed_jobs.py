@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import signal
 import sys
-import threading
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -14,6 +13,7 @@ import pytest
 from coord import aio, blocking
 from coord.bridge import grace_period
 from coord.bridge.thread_callback import thread_state
+from tests.support.signals import signal_main_thread
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -34,7 +34,7 @@ def zk(server: str) -> Iterator[blocking.Client]:
 
 def shut_down() -> None:
     """In a job's thread: interrupt the main thread, and wait until the job is asked to stop."""
-    signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+    signal_main_thread(signal.SIGTERM)
     assert thread_state.callback is not None
     wait_until(thread_state.callback.stop_requested.is_set)
 
@@ -100,6 +100,7 @@ def test_a_blocked_call_does_not_prevent_a_shutdown(
     assert timetable.jobs()[0].run.outcome == "running"
 
 
+@pytest.mark.posix("asyncio has no `add_signal_handler` on Windows")
 def test_stop_as_a_signal_handler_in_asyncio(server: str) -> None:
     async def main() -> None:
         async def work(_: object) -> None:

@@ -162,6 +162,7 @@ def test_a_connection_that_ends_is_noticed_by_the_loop(world: World) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.posix("Windows has neither `setitimer` nor SIGALRM")
 @pytest.mark.slow
 @with_and_without_direct_read
 def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:

@@ -11,6 +11,7 @@ import pytest
 
 from coord import aio
 from coord.blocking import Barrier, Election, SessionState, connect
+from tests.support.signals import SPARE_SIGNAL, signal_main_thread
 from tests.support.waiting import WAIT_SECONDS, until, wait_until
 
 PATH = "/leader"
@@ -149,14 +150,14 @@ def test_from_a_signal_handler(zk):
     election = Election(zk, PATH)
 
     def serve(term):
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        signal_main_thread(SPARE_SIGNAL)
         term.wait_lost()
 
-    previous = signal.signal(signal.SIGUSR1, lambda *_: election.stop())
+    previous = signal.signal(SPARE_SIGNAL, lambda *_: election.stop())
     try:
         assert election.run(serve) is None
     finally:
-        signal.signal(signal.SIGUSR1, previous)
+        signal.signal(SPARE_SIGNAL, previous)
 
 
 def test_lead_is_not_affected(zk):

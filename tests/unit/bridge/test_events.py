@@ -12,6 +12,7 @@ import pytest
 import coord
 from coord import aio, blocking
 from coord.client.watching import EventQueue, NextEvent
+from tests.support.signals import signal_main_thread
 from tests.support.waiting import wait_until
 from tests.unit.bridge.test_fast_path import busy_trio_thread, has_new_calls
 from tests.unit.bridge.world import World, join, with_and_without_direct_read
@@ -168,7 +169,7 @@ def test_ctrl_c_ends_a_wait_for_an_event(world: World, in_thread: InThread) -> N
 
         def interrupt() -> None:
             wait_until(busy)
-            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+            signal_main_thread(signal.SIGINT)
 
         in_thread(interrupt)
         with pytest.raises(KeyboardInterrupt):

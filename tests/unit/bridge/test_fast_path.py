@@ -21,6 +21,7 @@ from coord import aio, blocking
 from coord.bridge import fast_path
 from coord.bridge.portal import Portal
 from coord.bridge.thread_side import run_fast_call
+from tests.support.signals import signal_main_thread
 from tests.support.waiting import wait_until
 from tests.unit.bridge.world import World, join, with_and_without_direct_read
 
@@ -119,7 +120,7 @@ def test_ctrl_c_ends_a_waiting_call(world: World, in_thread: InThread, call: Cal
 
         def interrupt() -> None:
             wait_until(busy)
-            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+            signal_main_thread(signal.SIGINT)
 
         in_thread(interrupt)
         with pytest.raises(KeyboardInterrupt):
@@ -165,6 +166,7 @@ def test_requests_of_tasks_are_sent_in_their_order(world: World) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.posix("Windows has neither `setitimer` nor SIGALRM")
 @pytest.mark.slow
 def test_a_signal_handler_can_make_calls_at_any_moment(world: World) -> None:
     handled = 0

@@ -21,6 +21,7 @@ from coord.blocking import (
 from coord.bridge.calls import current_call
 from coord.bridge.grace_period import GRACE_SECONDS, SIGNAL_SECONDS
 from coord.bridge.thread_callback import thread_state
+from tests.support.signals import signal_main_thread
 from tests.support.waiting import wait_until
 
 PATH = "/leader"
@@ -109,7 +110,7 @@ def test_a_pending_call_is_cancelled_when_the_period_ends(world, zk, in_thread, 
         elif end == "loss":
             zk.delete(leader.path)
         else:
-            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+            signal_main_thread(signal.SIGINT)
             wait_until(lambda: callbacks[0]._waiting_task.context[current_call].is_cancelled_by_caller)
             world.portal.call(wait_all_tasks_blocked)
             assert callbacks[0].cancelled_call is None

@@ -17,6 +17,7 @@ import pytest
 import coord
 from coord import Observer, aio, blocking
 from coord.blocking import Client, GrantLost, Lock, MultiLock, connect
+from tests.support.signals import SPARE_SIGNAL, signal_main_thread
 from tests.support.waiting import WAIT_SECONDS, wait_until
 from tests.unit.bridge.world import World
 
@@ -105,17 +106,17 @@ def test_a_signal_handler_does_not_let_a_thread_enter_with_a_lost_grant(world: W
 
     def interrupt() -> None:
         wait_until(lambda: len(zk.children("/a")) == 2, "the main thread waits for the lock")
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        signal_main_thread(SPARE_SIGNAL)
 
     with ThreadPoolExecutor(1) as other, connect(world.hosts, observer=thief) as client:
         held = other.submit(Lock(zk, "/a").acquire).result(WAIT_SECONDS)
-        before = signal.signal(signal.SIGUSR1, handle)
+        before = signal.signal(SPARE_SIGNAL, handle)
         try:
             other.submit(interrupt)
             with pytest.raises(GrantLost), Lock(client, "/a"):
                 pytest.fail("entered with a lost grant")
         finally:
-            signal.signal(signal.SIGUSR1, before)
+            signal.signal(SPARE_SIGNAL, before)
 
 
 @pytest.mark.parametrize("several", [False, True])

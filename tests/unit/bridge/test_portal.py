@@ -21,6 +21,7 @@ from coord.bridge.calls import TooSlowError
 from coord.bridge.portal import Portal, as_default, default_portal
 from coord.bridge.thread_side import wrap_context_manager
 from coord.testing import embedded_server
+from tests.support.signals import signal_main_thread
 from tests.support.waiting import wait_until
 from tests.unit.bridge.world import World, join
 
@@ -184,7 +185,7 @@ class Interrupting(trio.abc.Clock):
     """Raises KeyboardInterrupt when the thread is running, but `start` has not returned."""
 
     def start_clock(self) -> None:
-        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+        signal_main_thread(signal.SIGINT)
 
     def current_time(self) -> float:
         return time.monotonic()

@@ -20,6 +20,7 @@ from coord.wire.records import Op
 from recipes import Queue
 from tests.support.faulty_relay import open_relay
 from tests.support.recording import Recorder
+from tests.support.signals import SPARE_SIGNAL
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -339,11 +340,11 @@ async def test_ctrl_c_cancels_the_other_items_at_once(zk):
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [SystemExit, Panic])
 async def test_the_exception_of_a_signal_handler_cancels_the_other_items_at_once(zk, kind):
-    run, finished = await put_slow_and_failing(zk, partial(signal.raise_signal, signal.SIGUSR1))
-    previous = signal.signal(signal.SIGUSR1, lambda number, frame: throw(kind))
+    run, finished = await put_slow_and_failing(zk, partial(signal.raise_signal, SPARE_SIGNAL))
+    previous = signal.signal(SPARE_SIGNAL, lambda number, frame: throw(kind))
     try:
         with pytest.raises(kind):
             await run()
     finally:
-        signal.signal(signal.SIGUSR1, previous)
+        signal.signal(SPARE_SIGNAL, previous)
     assert finished == []

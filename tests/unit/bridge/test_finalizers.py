@@ -9,9 +9,11 @@ import _thread
 import asyncio
 import gc
 import logging
+import sys
 import threading
 from contextlib import ExitStack
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -290,7 +292,11 @@ def no_threads():
 
     def block():
         stack = ExitStack()
-        stack.callback(threading.stack_size, threading.stack_size(1 << 47))
+        if sys.platform == "win32":  # Python limits a stack to 256 MiB there, which a thread can get.
+            error = RuntimeError("can't start new thread")
+            stack.enter_context(patch.object(threading.Thread, "start", side_effect=error))
+        else:
+            stack.callback(threading.stack_size, threading.stack_size(1 << 47))
         return stack
 
     return block

@@ -25,7 +25,8 @@ def file(tmp_path):
 
 
 def is_set(file, entry):
-    return os.pread(file, SLOT.size, entry.slot * SLOT.size) == SLOT.pack(entry.serial)
+    os.lseek(file, entry.slot * SLOT.size, os.SEEK_SET)
+    return os.read(file, SLOT.size) == SLOT.pack(entry.serial)
 
 
 @pytest.mark.parametrize("create", [coord.connect, coord.LazyClient])

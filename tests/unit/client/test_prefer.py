@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
@@ -17,6 +18,7 @@ from tests.support.ensemble.lag import lagging
 from tests.support.proxy import open_proxy
 from tests.support.waiting import until
 
+LOCAL_HOSTS = f"local:{os.path.abspath('/data')}"  # Windows needs the drive.
 RETURN_SECONDS = 30
 slow = pytest.mark.slow
 
@@ -92,7 +94,7 @@ class Disconnects(coord.Observer):
         ("a,b/app", "a/other"),
         ("a,b", 1),
         ("a,b", True),
-        ("local:/data", "local:/data"),
+        pytest.param(LOCAL_HOSTS, LOCAL_HOSTS, id="local"),
     ],
 )
 @pytest.mark.parametrize("create", [coord.connect, coord.LazyClient])

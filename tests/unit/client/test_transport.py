@@ -4,6 +4,7 @@ waits."""
 from __future__ import annotations
 
 import socket
+import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
@@ -12,6 +13,9 @@ import trio
 import trio.testing
 
 from coord.client.connection.transport import Transport, transport_of
+
+SENDS_TO_FILL_SOCKET = 2 if sys.platform == "win32" else 1
+"""Windows accepts a whole message of any size if the socket's buffer is not full yet."""
 
 
 @asynccontextmanager
@@ -139,12 +143,14 @@ async def test_other_threads_do_not_send_into_the_middle_of_a_message() -> None:
     async with plain() as (transport, far):
         assert transport.allow_direct_io()
         assert transport.send_from_thread(b"first", int)
-        transport.send(piece)
+        for _ in range(SENDS_TO_FILL_SOCKET):
+            transport.send(piece)
         assert transport.has_unsent
         assert not transport.send_from_thread(b"no", int)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(transport.drained)
-            assert await everything(far, 5 + len(piece)) == b"first" + piece
+            expected = b"first" + piece * SENDS_TO_FILL_SOCKET
+            assert await everything(far, len(expected)) == expected
         assert transport.send_from_thread(b"last", int)
         assert await everything(far, 4) == b"last"
 

@@ -19,11 +19,12 @@ from tests.windows import wine
 from tests.windows.exports import check_data_directory
 from tests.windows.variables import DISPOSABLE_PROFILE, EXPORT_DIRECTORY
 
+ENDING_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
+
 
 def main(version: str, *arguments: str) -> int:
-    # These signals raise SystemExit, so that the Windows processes are ended, too.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda number, _: sys.exit(128 + number))
+    for number in ENDING_SIGNALS:
+        signal.signal(number, _exit_once)
     # The paths in pytest's cache differ between the systems.
     cache = wine.windows_path(wine.INSTALLATION / "pytest_cache")
     command = [
@@ -40,6 +41,13 @@ def main(version: str, *arguments: str) -> int:
             check_data_directory(data_dir)
             print(f"Linux has opened the data directory {data_dir.name!r}, which was written on Windows.")
     return status
+
+
+def _exit_once(received: int, _frame: object) -> None:
+    """Raise `SystemExit`, which ends the Windows processes. A second signal must not interrupt that."""
+    for number in ENDING_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    sys.exit(128 + received)
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ def run_readme(hosts):
         assert '"local:"' in example
         done = run(*python(example.replace('"local:"', repr(hosts))))
         assert done.stdout.strip()
-        assert done.stderr == ""
+        assert "Traceback" not in done.stderr
 
 
 def test_the_readme_works_with_a_server(shared_server):

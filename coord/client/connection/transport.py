@@ -178,7 +178,8 @@ class _SocketTransport(Transport):
                 pass
 
     async def close(self) -> None:
-        trio.lowlevel.notify_closing(self._socket)
+        if self._socket.fileno() >= 0:  # otherwise trio raises an error on Windows
+            trio.lowlevel.notify_closing(self._socket)
         if self._send_lock is not None and not self._unsent:
             self._send_lock.acquire()  # or another thread might write to a reused descriptor
         if self.read_ownership is None:

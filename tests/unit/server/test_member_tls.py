@@ -231,6 +231,7 @@ async def test_members_may_need_no_certificate(certificates):
     )
 
 
+@pytest.mark.posix("Winsock discards the alert if the connection is reset before it is read")
 async def test_a_rejected_peer_is_told_why(certificates):
     """With TLS 1.3, the rejection comes after the TLS handshake."""
     configs = {one: replace(config, quorum_tls=certificates(), ssl_quorum=True)

@@ -5,6 +5,7 @@ Virus scanners and indexers open each new file briefly, which makes other calls 
 
 from __future__ import annotations
 
+import errno
 import msvcrt
 import os
 import shutil
@@ -62,7 +63,10 @@ def _open(path: str | Path, flags: int, attributes: int) -> int:
     name = os.fspath(path)
     handle = _create_file(name, access, _SHARE_READ_WRITE_DELETE, None, _disposition(flags), attributes, None)
     if handle == _INVALID_HANDLE_VALUE:
-        raise api.last_error(name)
+        error = api.last_error(name)
+        if isinstance(error, FileNotFoundError) and any(map(os.path.isfile, Path(name).parents)):
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), name)  # a wrong setting
+        raise error
     try:
         return msvcrt.open_osfhandle(handle, flags & os.O_APPEND | os.O_NOINHERIT)
     except OSError:

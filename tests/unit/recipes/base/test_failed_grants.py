@@ -84,6 +84,7 @@ def test_a_cancelled_asyncio_task(hosts: str) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.trio(run=trio.run)  # The server runs in a thread, for which a virtual clock does not wait.
 async def test_a_cancelled_trio_task(hosts: str) -> None:
     async with coord.connect(hosts, timeout=WAIT_SECONDS) as zk:
         with trio.CancelScope() as scope:

@@ -10,8 +10,8 @@ from urllib.request import ProxyHandler, build_opener
 from coord import blocking
 from tests.support.certificates import Authority
 from tests.support.rawclient import RawClient
-from tests.support.waiting import WAIT_SECONDS
-from tests.windows.programs import COORD, run
+from tests.support.waiting import WAIT_SECONDS, wait_until
+from tests.windows.programs import COORD, python, run
 from tests.windows.servers import HOST, Server, coord_after, free_port, stop
 
 
@@ -24,6 +24,43 @@ def test_ctrl_c_stops_the_server_and_its_data_remains(start, tmp_path):
     server.start()
     with blocking.connect(server.address) as zk:
         assert zk.get("/kept")[0] == b"\r\n\x1a\n"
+
+
+WAITING_WORK = """
+import sys, time
+from pathlib import Path
+from coord.server.disk.background_process import serve_request
+
+def work(request):
+    Path("begun").touch()
+    while not Path("interrupted").exists():
+        time.sleep(0.05)
+    return "finished"
+
+sys.exit(serve_request(work))
+"""
+
+INTERRUPTED_SERVER = """
+import signal, sys, trio
+from pathlib import Path
+from coord.server.disk.background_process import run_module
+
+sys.path.append(str(Path("modules").absolute()))
+signal.signal(signal.SIGINT, lambda *_: print("received Ctrl-C", flush=True))
+print(trio.run(run_module, "waiting_work", {}))
+"""
+
+
+def test_ctrl_c_does_not_reach_a_background_process(start, tmp_path):
+    """Otherwise a clean stop would log that the snapshot has failed, with a traceback."""
+    (tmp_path / "modules").mkdir()
+    (tmp_path / "modules/waiting_work.py").write_text(WAITING_WORK)
+    server = start(*python(INTERRUPTED_SERVER))
+    wait_until((tmp_path / "begun").exists, "the background process runs")
+    server.press_ctrl_c()
+    server.expect("received Ctrl-C")
+    (tmp_path / "interrupted").touch()
+    server.expect("finished")
 
 
 def test_a_second_server_is_refused_the_data_directory(start, tmp_path):

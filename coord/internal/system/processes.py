@@ -8,6 +8,7 @@ else:
     from coord.internal.system.posix.processes import *
 
 __all__ = [
+    "BACKGROUND_WORKER",
     "OWN_PROCESS_GROUP",
     "ProcessWatch",
     "ask_to_stop",

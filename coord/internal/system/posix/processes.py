@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 OWN_PROCESS_GROUP: Final[Mapping[str, Any]] = {"process_group": 0}
 """The options of `subprocess.Popen` for a child that Ctrl-C in the terminal does not reach."""
 
+BACKGROUND_WORKER: Final[Mapping[str, Any]] = {}
+"""The options for a child that ends with its server. Here, job control should stop both together."""
+
 PARENT_POLL_SECONDS: Final = 0.5
 
 

@@ -26,6 +26,7 @@ _INFINITE: Final = 0xFFFFFFFF
 _WAIT_OBJECT_0: Final = 0
 
 OWN_PROCESS_GROUP: Final[Mapping[str, Any]] = {"creationflags": _CREATE_NEW_PROCESS_GROUP}
+BACKGROUND_WORKER: Final[Mapping[str, Any]] = OWN_PROCESS_GROUP
 
 _set_priority = api.declare_checked("kernel32", "SetPriorityClass", BOOL, HANDLE, DWORD)
 _wait_for_one = api.declare("kernel32", "WaitForSingleObject", DWORD, HANDLE, DWORD)

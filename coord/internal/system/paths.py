@@ -1,4 +1,4 @@
-"""Finds and checks the directory of a ``local:`` server."""
+"""Finds, checks and creates the directory of a ``local:`` server."""
 
 import sys
 
@@ -10,8 +10,10 @@ else:
 __all__ = [
     "EXAMPLE_DIRECTORY",
     "SEPARATORS",
+    "check_owner",
     "home_directory",
     "is_anchored",
+    "make_private_directory",
     "network_file_system",
     "why_unsuitable",
 ]

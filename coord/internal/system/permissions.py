@@ -10,13 +10,11 @@ else:
 __all__ = [
     "DIRECTORY_MODE",
     "FILE_MODE",
-    "check_owner",
     "describe_wrong_owner",
     "inherit_owner",
     "is_protected",
     "is_public",
     "make_owned_directory",
-    "make_private_directory",
     "open_private",
     "revoke_other_access",
     "user_name",

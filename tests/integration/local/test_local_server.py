@@ -259,6 +259,17 @@ def test_unusual_programs_start_a_server(directory: Path, host: str) -> None:
     assert (done.returncode, done.stdout, errors_in(done.stderr)) == (0, "reporting\n", [])
 
 
+def test_a_program_may_have_modules_with_the_names_of_those_that_only_servers_need(
+    directory: Path, tmp_path: Path
+) -> None:
+    for name in ("getpass", "resource", "termios"):
+        (tmp_path / f"{name}.py").write_text(f"raise RuntimeError('the module {name} of the application')")
+    (tmp_path / "program.py").write_text(PROGRAM)
+    command = [sys.executable, tmp_path / "program.py", f"local:{directory}"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
+    assert (done.stdout, errors_in(done.stderr)) == ("reporting\n", [])
+
+
 async def test_a_server_whose_files_are_gone(directory: Path) -> None:
     """A server ends with its directory, and does not touch that of its successor."""
     async with coord.connect(f"local:{directory}"):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import resource
 import signal
 import sys
 from collections.abc import Mapping, Sequence
@@ -16,7 +15,6 @@ from contextlib import suppress
 from typing import Final
 
 from coord.internal.system.posix.processes import close_descriptors_except, posix_spawn
-from coord.internal.system.posix.resources import allow_open_files
 
 _LIMITS: Final = ("RLIMIT_AS", "RLIMIT_CPU", "RLIMIT_DATA", "RLIMIT_FSIZE", "RLIMIT_NPROC")
 
@@ -72,6 +70,11 @@ def reap_daemons() -> None:
 
 def detach_daemon() -> None:
     """Detach from the starting program by a double fork. Only the pipe to that program stays open."""
+    # The starting program must not import these, because it may have its own module named `resource`.
+    import resource
+
+    from coord.internal.system.posix.resources import allow_open_files
+
     if child := os.fork():
         with suppress(ChildProcessError):
             os.waitpid(child, 0)  # Avoid a zombie in a container without an init process.

@@ -19,12 +19,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.internal.local_directory import CannotServe
-
 FILE_MODE: Final = 0o660
 DIRECTORY_MODE: Final = 0o770
 _OTHER_BITS: Final = 0o007
-_SHARED_STICKY: Final = stat.S_ISVTX | stat.S_IWOTH  # the mode of a shared directory such as /tmp
 
 
 def open_private(path: str, flags: int) -> int:
@@ -86,11 +83,6 @@ def make_owned_directory(path: Path, mode: int = DIRECTORY_MODE) -> None:
         os.close(fd)
 
 
-def make_private_directory(path: str) -> None:
-    """Create a directory to which only this user has access. Raises `OSError`, also if it exists."""
-    os.mkdir(path, 0o700)
-
-
 def is_public(path: Path) -> bool:
     """Return whether every user of this machine is known to be able to read the file. Raises `OSError`."""
     return bool(path.stat().st_mode & stat.S_IROTH)
@@ -99,33 +91,6 @@ def is_public(path: Path) -> bool:
 def is_protected(status: os.stat_result) -> bool:
     """Return whether only this user is known to be able to write the file."""
     return status.st_uid == os.geteuid() and not status.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
-
-
-def check_owner(data_dir: str) -> None:
-    """Raise `CannotServe` if `data_dir` belongs to another user, or if root would create it inside another
-    user's directory. A program must neither trust the files there nor create any."""
-    uid = os.geteuid()
-    for path in (Path(data_dir), *Path(data_dir).parents):
-        try:
-            status = path.stat()
-        except FileNotFoundError:
-            continue
-        except OSError as error:
-            raise CannotServe(f"{data_dir}: {error.strerror}") from None
-        if status.st_uid == uid:
-            return
-        owner = _name_of(status.st_uid, "user ")
-        problem = f"{path} belongs to {owner}, but this program runs as {_name_of(uid, 'user ')}"
-        if path == Path(data_dir):
-            raise CannotServe(
-                f"{problem}: run it as that user, use another directory, or change the owner with `chown -R`"
-            )
-        if uid == 0 and status.st_mode & _SHARED_STICKY != _SHARED_STICKY:
-            raise CannotServe(
-                f"{problem}, which would lock that user out: run it as that user, or create {data_dir} "
-                "first if only root is to use it"
-            )
-        return
 
 
 def describe_wrong_owner(path: Path) -> str:
@@ -156,9 +121,8 @@ def user_name() -> str:
         return str(os.getuid())
 
 
-def _name_of(user: int, prefix: str = "") -> str:
-    """Return the user's name, or else `prefix` and the uid."""
+def _name_of(user: int) -> str:
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:  # as in many containers
-        return f"{prefix}{user}"
+        return str(user)

@@ -1,13 +1,15 @@
-"""Finds and checks the directory of a ``local:`` server, on Windows."""
+"""Finds, checks and creates the directory of a ``local:`` server, on Windows."""
 
 from __future__ import annotations
 
 import ntpath
+import os
 import sys
 from ctypes.wintypes import LPCWSTR, UINT
 from pathlib import Path
 from typing import Final
 
+from coord.internal.local_directory import CannotServe
 from coord.internal.system.windows import accounts, api
 
 assert sys.platform == "win32"
@@ -43,6 +45,26 @@ def why_unsuitable(directory: str) -> str:
             "servers"
         )
     return ""
+
+
+def check_owner(data_dir: str) -> None:
+    """The administrators own what an elevated program has created."""
+    try:
+        owner = accounts.owner_of(data_dir)
+        user = accounts.user_of(os.getpid())
+    except FileNotFoundError:
+        return
+    except OSError as error:
+        raise CannotServe(f"{data_dir}: {error.strerror}") from None
+    if owner not in (user, accounts.ADMINISTRATORS, accounts.SYSTEM, accounts.EVERYONE):
+        raise CannotServe(
+            f"{data_dir} belongs to the account {owner}, but this program runs as {user}: run it as that "
+            "user, or use another directory"
+        )
+
+
+def make_private_directory(path: str) -> None:
+    accounts.create_private_directory(path)
 
 
 def network_file_system(directory: Path) -> str:

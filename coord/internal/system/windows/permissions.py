@@ -14,7 +14,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.internal.local_directory import CannotServe
 from coord.internal.system.windows import accounts, files
 
 assert sys.platform == "win32"
@@ -39,13 +38,9 @@ def inherit_owner(fd: int, path: Path) -> None:
 def make_owned_directory(path: Path, mode: int = DIRECTORY_MODE) -> None:
     with suppress(FileExistsError):
         if mode == DIRECTORY_MODE:
-            make_private_directory(str(path))
+            accounts.create_private_directory(str(path))
         else:
             path.mkdir()
-
-
-def make_private_directory(path: str) -> None:
-    accounts.create_private_directory(path)
 
 
 def is_public(path: Path) -> bool:
@@ -54,22 +49,6 @@ def is_public(path: Path) -> bool:
 
 def is_protected(status: os.stat_result) -> bool:
     return False
-
-
-def check_owner(data_dir: str) -> None:
-    """The administrators own what an elevated program has created."""
-    try:
-        owner = accounts.owner_of(data_dir)
-        user = accounts.user_of(os.getpid())
-    except FileNotFoundError:
-        return
-    except OSError as error:
-        raise CannotServe(f"{data_dir}: {error.strerror}") from None
-    if owner not in (user, accounts.ADMINISTRATORS, accounts.SYSTEM, accounts.EVERYONE):
-        raise CannotServe(
-            f"{data_dir} belongs to the account {owner}, but this program runs as {user}: run it as that "
-            "user, or use another directory"
-        )
 
 
 def describe_wrong_owner(path: Path) -> str:

@@ -75,12 +75,15 @@ def test_the_data_survives_a_restart(coord_server):
         assert zk.exists("/kept")
 
 
-def test_a_connected_client_keeps_its_lock_in_virtual_time(any_service):
+@pytest.mark.parametrize("fixture", ["coord_server", "coord_ensemble"])
+def test_a_connected_client_keeps_its_lock_in_virtual_time(request, fixture):
+    """A client shares the clock of the newest test server. A shared server may be older than another one."""
+    service = request.getfixturevalue(fixture)
     with (
-        blocking.connect(any_service.new_chroot(), timeout=TIMEOUT) as zk,
+        blocking.connect(service.connect_string, timeout=TIMEOUT) as zk,
         blocking.Lock(zk, "/lock") as grant,
     ):
-        any_service.advance(TIMEOUT + 1)
+        service.advance(TIMEOUT + 1)
         assert zk.exists(grant.path)
         grant.ensure()
 

@@ -9,6 +9,7 @@ else:
 
 __all__ = [
     "BACKGROUND_WORKER",
+    "CAN_FORK",
     "OWN_PROCESS_GROUP",
     "ProcessWatch",
     "ask_to_stop",

@@ -2,7 +2,7 @@
 
 The child has none of the server's threads, and immediately closes the inherited sockets, directory locks and
 standard streams. Fork only if the process runs nothing but the server. An application that embeds the server
-may hold resources that coord does not know about.
+may hold resources that coord does not know about. Callers must also check `CAN_FORK`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from typing import Any, Final
 
 import trio
 
-from coord.internal.system import why_unavailable
 from coord.internal.system.posix.processes import close_descriptors_except
 from coord.server.disk.background_process import ProcessFailed, require_spare_descriptors
 from coord.server.threads import in_thread, start_in_thread
@@ -91,8 +90,6 @@ class ForkedStream:
 
 def _fork(run: Callable[[int], None]) -> tuple[int, int]:
     """Fork a child that calls `run` with a pipe's write end and exits. Return its pid and the read end."""
-    if refusal := why_unavailable("forking the server"):
-        raise ProcessFailed(refusal)
     require_spare_descriptors()
     try:
         reading, writing = os.pipe()

@@ -22,7 +22,9 @@ from typing import Final, TypeAlias
 
 import trio
 
+from coord.errors import CoordError
 from coord.internal.logs import fields
+from coord.internal.system.processes import CAN_FORK
 from coord.replica.log_throttle import LogThrottle
 from coord.replica.members.digest_check import StateDiverged
 from coord.replica.replica import Replica
@@ -241,10 +243,10 @@ class Scrubber:
                     await self._iteration_done.park()
             self._disk.sync_deferred()  # recovery would discard a log that ends before the snapshot
             machine = self._replica.machine
-            forked = ForkedProcess(partial(save_state, machine, self._directory, self._disk.directories))
+            finish_saving = _begin_saving(machine, self._directory, self._disk.directories)
             zxid = machine.zxid
             with trio.fail_after(SAVE_TIMEOUT_SECONDS):
-                await forked.result()
+                await finish_saving()
         except (background_process.ProcessFailed, trio.TooSlowError) as failure:
             log.error("cannot save the in-memory state: %s", str(failure) or "timed out")
             return 0
@@ -264,6 +266,25 @@ class Scrubber:
                     await in_thread(snapshots.delete, path)
                 except StorageFailed as failure:  # the leftover file does no harm
                     log.error("cannot delete a damaged file: %s", failure)
+
+
+def _begin_saving(
+    machine: Machine, directory: Path, pinned: PinnedDirectories
+) -> Callable[[], Awaitable[object]]:
+    """Capture the current state, and return a function that waits until it is saved. Both raise
+    `ProcessFailed`. Without fork, the state is encoded here, which blocks the server meanwhile."""
+    if CAN_FORK:
+        return ForkedProcess(partial(save_state, machine, directory, pinned)).result
+    save = partial(snapshots.save, directory, machine.zxid, machine.digest, list(machine.snapshot()))
+
+    async def save_in_thread() -> None:
+        try:
+            await in_thread(pinned.check)
+            await in_thread(save)
+        except CoordError as error:
+            raise background_process.ProcessFailed(str(error)) from error
+
+    return save_in_thread
 
 
 def save_state(machine: Machine, directory: Path, pinned: PinnedDirectories) -> None:

@@ -212,7 +212,6 @@ def test_a_server_with_ports_cannot_defer_syncs(tmp_path, remote):
         replace(local_config(tmp_path), **remote)
 
 
-@pytest.mark.posix("forks the server, which Windows cannot do")
 async def test_a_snapshot_from_memory_is_not_ahead_of_the_log(tmp_path, syncs, without_timers):
     async with (
         running(local_config(tmp_path)) as server,

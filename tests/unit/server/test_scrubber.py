@@ -130,6 +130,7 @@ async def test_a_failing_fork_does_not_harm_the_server() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.posix("renames the directory of a running server")
 async def test_a_directory_that_the_scrubber_recreates_does_not_count_as_replaced(tmp_path: Path) -> None:
     async with a_server(tmp_path) as server:
         await create(server, "/a")

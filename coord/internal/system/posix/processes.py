@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     import trio
 
+CAN_FORK: Final = True
+
 OWN_PROCESS_GROUP: Final[Mapping[str, Any]] = {"process_group": 0}
 """The options of `subprocess.Popen` for a child that Ctrl-C in the terminal does not reach."""
 

@@ -25,6 +25,7 @@ _SYNCHRONIZE: Final = 0x100000
 _INFINITE: Final = 0xFFFFFFFF
 _WAIT_OBJECT_0: Final = 0
 
+CAN_FORK: Final = False
 OWN_PROCESS_GROUP: Final[Mapping[str, Any]] = {"creationflags": _CREATE_NEW_PROCESS_GROUP}
 BACKGROUND_WORKER: Final[Mapping[str, Any]] = OWN_PROCESS_GROUP
 

@@ -22,7 +22,6 @@ from typing import Final, TypeAlias
 
 import trio
 
-from coord.errors import CoordError
 from coord.internal.logs import fields
 from coord.internal.system.processes import CAN_FORK
 from coord.replica.log_throttle import LogThrottle
@@ -243,10 +242,8 @@ class Scrubber:
                     await self._iteration_done.park()
             self._disk.sync_deferred()  # recovery would discard a log that ends before the snapshot
             machine = self._replica.machine
-            finish_saving = _begin_saving(machine, self._directory, self._disk.directories)
             zxid = machine.zxid
-            with trio.fail_after(SAVE_TIMEOUT_SECONDS):
-                await finish_saving()
+            await _save_now(partial(save_state, machine, self._directory, self._disk.directories))
         except (background_process.ProcessFailed, trio.TooSlowError) as failure:
             log.error("cannot save the in-memory state: %s", str(failure) or "timed out")
             return 0
@@ -268,26 +265,21 @@ class Scrubber:
                     log.error("cannot delete a damaged file: %s", failure)
 
 
-def _begin_saving(
-    machine: Machine, directory: Path, pinned: PinnedDirectories
-) -> Callable[[], Awaitable[object]]:
-    """Capture the current state, and return a function that waits until it is saved. Both raise
-    `ProcessFailed`. Without fork, the state is encoded here, which blocks the server meanwhile."""
+async def _save_now(save: Callable[[], None]) -> None:
+    """Call `save` before the state can change: in a fork, or else in the server, which is blocked meanwhile.
+    Raises `ProcessFailed` or `trio.TooSlowError`."""
     if CAN_FORK:
-        return ForkedProcess(partial(save_state, machine, directory, pinned)).result
-    save = partial(snapshots.save, directory, machine.zxid, machine.digest, list(machine.snapshot()))
-
-    async def save_in_thread() -> None:
-        try:
-            await in_thread(pinned.check)
-            await in_thread(save)
-        except CoordError as error:
-            raise background_process.ProcessFailed(str(error)) from error
-
-    return save_in_thread
+        forked = ForkedProcess(save)
+        with trio.fail_after(SAVE_TIMEOUT_SECONDS):
+            await forked.result()
+        return
+    try:
+        save()
+    except Exception as error:  # The server must go on, because it may have the only intact copy.
+        raise background_process.ProcessFailed(str(error) or type(error).__name__) from error
 
 
 def save_state(machine: Machine, directory: Path, pinned: PinnedDirectories) -> None:
-    """Runs in the forked process. Raises `DirectoryReplaced` or `StorageFailed`."""
+    """Write a snapshot of the state. Raises `DirectoryReplaced` or `StorageFailed`."""
     pinned.check()
     snapshots.save(directory, machine.zxid, machine.digest, machine.snapshot())

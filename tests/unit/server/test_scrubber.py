@@ -104,6 +104,23 @@ async def test_the_state_in_memory_replaces_damaged_files(tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
+async def test_a_lack_of_memory_for_the_snapshot_does_not_end_the_server(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def fail(directory: Path) -> None:
+        raise MemoryError
+
+    async with a_server(tmp_path) as server:
+        await create(server, "/a")
+        server.scrubber.request_snapshot()
+        with monkeypatch.context() as patch:
+            patch.setattr(Path, "iterdir", fail)
+            await server.scrubber.scrub()
+        assert "cannot save the in-memory state: MemoryError" in caplog.text
+        await create(server, "/b")
+
+
+@pytest.mark.slow
 async def test_segments_that_are_not_archived_yet_are_kept(tmp_path: Path) -> None:
     (tmp_path / "archive").write_text("this is no directory")
     for _ in range(2):
@@ -130,7 +147,7 @@ async def test_a_failing_fork_does_not_harm_the_server() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.posix("renames the directory of a running server")
+@pytest.mark.posix("renames the directory of a running server, which Windows refuses")
 async def test_a_directory_that_the_scrubber_recreates_does_not_count_as_replaced(tmp_path: Path) -> None:
     async with a_server(tmp_path) as server:
         await create(server, "/a")

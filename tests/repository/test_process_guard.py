@@ -18,6 +18,7 @@ UNIT_TESTS = """
 import os, subprocess
 import pytest, trio
 from coord.server.disk.background_process import ProcessFailed, run_module
+from coord.server.disk.forked_process import ForkedProcess
 
 @pytest.fixture(scope="module")
 def process():

@@ -59,6 +59,23 @@ def count_system_tasks() -> int:
     return sum(len(nursery.child_tasks) for nursery in trio.lowlevel.current_root_task().child_nurseries)
 
 
+@pytest.mark.posix("Windows' poller sees events only after its caller has yielded to trio")
+@pytest.mark.parametrize("poller_of", [new_poller, SelectorsPoller])
+async def test_a_posix_poller_reports_events_at_once(poller_of: Callable[[], Poller], pair: Pair) -> None:
+    """An iteration of the server polls again without yielding to trio."""
+    here, there = pair
+    number = here.fileno()
+    with closing(poller_of()) as poller:
+        poller.watch(number, READ, 0)
+        there.send(b"!")
+        assert poller.ready(0) == [(number, READ)]
+        poller.watch(number, READ | WRITE, READ)
+        both, one_by_one = [(number, READ | WRITE)], [(number, READ), (number, WRITE)]  # epoll, kqueue
+        assert sorted(poller.ready(0)) in (both, one_by_one)
+        poller.watch(number, WRITE, READ | WRITE)
+        assert poller.ready(0) == [(number, WRITE)]
+
+
 @each_poller
 async def test_sockets_are_ready_for_what_they_are_watched_for(
     poller_of: Callable[[], Poller], pair: Pair
@@ -87,8 +104,9 @@ async def test_a_broken_connection_is_ready(
     with closing(poller_of()) as poller:
         poller.watch(here.fileno(), interest, 0)
         there.close()
-        with time_limit("the poller reports the broken connection"):
-            await poller.wait()
+        if isinstance(poller, TaskPoller):
+            with time_limit("the poller reports the broken connection"):
+                await poller.wait()
         ((number, events),) = poller.ready(0)
         assert (number, events & interest) == (here.fileno(), interest)
 

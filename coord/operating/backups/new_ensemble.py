@@ -10,7 +10,6 @@ Every command that continues from an older state calls `roll_back` (docs/design/
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from hashlib import blake2b
@@ -20,6 +19,7 @@ from typing import Final
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import CoordError
+from coord.internal.system.files import delete_file, delete_tree
 from coord.limits import EPOCHS_SKIPPED
 from coord.operating.backups.rollback_epoch import RollbackEpoch, choose_epoch
 from coord.replica.clients.session_tracker import SESSION_ID_EPOCHS, epoch_in_session_id
@@ -85,9 +85,9 @@ def clear_directories(config: Config) -> None:
                 if path.name in ("lock", UNFINISHED_DIR):
                     continue
                 if path.is_dir():
-                    shutil.rmtree(path)
+                    delete_tree(path)
                 else:
-                    path.unlink(missing_ok=True)
+                    delete_file(path, missing_ok=True)
 
 
 def roll_back(

@@ -26,13 +26,13 @@ def second_of_three(directory: Path) -> Path:
     (directory / "data").mkdir()
     (directory / "data" / "myid").write_text("2")
     file = directory / "zoo.cfg"
-    file.write_text(f"dataDir={directory}/data\nclientPort=2181\n{SERVERS}")
+    file.write_text(f"dataDir={directory.as_posix()}/data\nclientPort=2181\n{SERVERS}")
     return file
 
 
 def alone(directory: Path) -> Path:
     file = directory / "zoo.cfg"
-    file.write_text(f"dataDir={directory}/data\nclientPort=0\n")
+    file.write_text(f"dataDir={directory.as_posix()}/data\nclientPort=0\n")
     return file
 
 

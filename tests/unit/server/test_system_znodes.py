@@ -57,12 +57,6 @@ async def test_disk_records_may_contain_anything(zk):
     assert (await zk.get("/zookeeper/disks"))[0] == b"old new"
 
 
-def with_forward_slashes(zoo_cfg):
-    """In zoo.cfg, the backslashes of a Windows path would begin escapes."""
-    zoo_cfg.write_text(zoo_cfg.read_text().replace("\\", "/"))
-    return zoo_cfg
-
-
 def store_snapshot(directory, members):
     """Write the snapshot of a log in which a client of an earlier version has set the member list."""
     machine = Machine()
@@ -78,7 +72,7 @@ def store_snapshot(directory, members):
     [(alone, b"x"), (alone, b"\xff"), (second_of_three, b"server.4=d:1"), (second_of_three, b"# none")],
 )
 def test_the_error_for_an_invalid_stored_list_names_a_repair_that_works(tmp_path, server, text):
-    file = with_forward_slashes(server(tmp_path))
+    file = server(tmp_path)
     store_snapshot(tmp_path / "data" / "coord", text)
     with pytest.raises(coord.ConfigError, match="coord salvage"), recover(load_config(file)):
         pass
@@ -92,7 +86,7 @@ def test_a_joined_member_with_an_invalid_stored_list_is_salvaged(tmp_path):
     store_snapshot(directory, b"x")
     (directory / "members").write_text("server.2=127.0.0.1:1002:2002")
     claim_disk(directory, directory, 2)
-    assert main(["salvage", str(with_forward_slashes(alone(tmp_path))), "--write"]) == 0
+    assert main(["salvage", str(alone(tmp_path)), "--write"]) == 0
     assert load_newest_snapshot(directory / "snapshots").members.startswith("server.2=")
 
 

@@ -1,4 +1,4 @@
-"""Tells the disk's writer thread about each sync that it completes, deep inside the storage code."""
+"""Reports each completed sync of a file or a directory to a callback that the current thread has set."""
 
 from __future__ import annotations
 

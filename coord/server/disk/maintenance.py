@@ -275,7 +275,7 @@ async def _save_now(save: Callable[[], None]) -> None:
         return
     try:
         save()
-    except Exception as error:  # The server must go on, because it may have the only intact copy.
+    except Exception as error:  # The server must continue, because it may have the only intact copy.
         raise background_process.ProcessFailed(str(error) or type(error).__name__) from error
 
 

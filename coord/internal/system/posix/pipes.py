@@ -9,6 +9,8 @@ import time
 from collections.abc import Generator
 from typing import Final, TextIO
 
+import trio
+
 ATOMIC_WRITE_BYTES: Final = select.PIPE_BUF
 """A write of up to this size does not mix with the writes of other processes to the same pipe."""
 
@@ -38,8 +40,6 @@ def read_pipe(pipe: int, seconds: float) -> Generator[bytes]:
 
 async def wait_for_end_of_input() -> None:
     """Discard standard input, and return when it is closed."""
-    import trio  # the offline commands need this module, but not trio
-
     async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
         while await stdin.receive_some():
             pass

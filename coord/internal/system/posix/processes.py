@@ -1,6 +1,7 @@
 """Waits for processes, asks them to stop, and lowers their priority, on POSIX systems.
 
-Windows can import this module, too, because modules that refuse to work there need its last two functions.
+This module must stay importable on Windows. The modules for forks and for the cleanup process are imported
+there, too, and they import `posix_spawn` and `close_descriptors_except` from here.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ OWN_PROCESS_GROUP: Final[Mapping[str, Any]] = {"process_group": 0}
 """The options of `subprocess.Popen` for a child that Ctrl-C in the terminal does not reach."""
 
 BACKGROUND_WORKER: Final[Mapping[str, Any]] = {}
-"""The options for a child that ends with its server. Here, job control should stop both together."""
+"""The options of `subprocess.Popen` for a server's background process. It stays in the server's process
+group, so that Ctrl-Z suspends both."""
 
 PARENT_POLL_SECONDS: Final = 0.5
 
@@ -49,7 +51,7 @@ def lower_priority(niceness: int) -> None:
 def is_running(pid: int) -> bool:
     """Return whether the process exists."""
     try:
-        os.kill(pid, 0)  # signal 0 only checks that
+        os.kill(pid, 0)  # Signal 0 is not delivered.
     except ProcessLookupError:
         return False
     except PermissionError:

@@ -16,7 +16,7 @@ CAN_LISTEN_WHILE_RESERVED: Final = sys.platform == "linux"
 
 async def open_tcp_stream(host: str, port: int) -> trio.SocketStream:
     """Like `trio.open_tcp_stream`. A closed port of this machine is reported at once."""
-    import trio  # the offline commands need this module, but not trio
+    import trio  # the health check needs this module, and starts faster without trio
 
     return await trio.open_tcp_stream(host, port)
 
@@ -27,8 +27,8 @@ def allow_rebinding(sock: socket.socket) -> None:
 
 
 def check_port_is_free(address: str, port: int) -> None:
-    """Raise `OSError` if another socket listens on the port and `bind` would not report that. On Linux, it
-    always does."""
+    """Raise `OSError` for a conflict with another listener that `bind` would not report. Linux reports every
+    conflict, so this does nothing."""
 
 
 def describe_socket_error(number: int) -> str:

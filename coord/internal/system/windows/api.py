@@ -5,7 +5,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from ctypes.wintypes import BOOL, DWORD, HANDLE
 from typing import Any, Final
@@ -24,17 +24,17 @@ ERROR_DIR_NOT_EMPTY: Final = 145
 ERROR_USER_MAPPED_FILE: Final = 1224
 
 
-def declare(library: str, name: str, result: Any, *parameters: Any) -> Callable[..., Any]:
+def declare(library: str, name: str, result: Any, *parameters: Any) -> Any:
     """Return a function whose caller checks the result."""
     prototype = ctypes.WINFUNCTYPE(result, *parameters, use_last_error=True)
     return prototype((name, ctypes.WinDLL(library)))
 
 
-def declare_checked(library: str, name: str, result: Any, *parameters: Any) -> Callable[..., Any]:
+def declare_checked(library: str, name: str, result: Any, *parameters: Any) -> Any:
     """Return a function that raises `OSError` instead of returning FALSE or NULL."""
-    function: Any = declare(library, name, result, *parameters)
+    function = declare(library, name, result, *parameters)
     function.errcheck = _raise_unless_true
-    return function  # type: ignore[no-any-return]  # ctypes has no public type for it
+    return function
 
 
 def _raise_unless_true(result: Any, *_: object) -> Any:

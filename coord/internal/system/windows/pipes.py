@@ -17,6 +17,8 @@ from ctypes import byref, c_void_p
 from ctypes.wintypes import BOOL, DWORD, HANDLE
 from typing import Final, TextIO
 
+import trio
+
 from coord.internal.system.windows import api, clocks
 
 assert sys.platform == "win32"
@@ -50,8 +52,6 @@ def read_pipe(pipe: int, seconds: float) -> Generator[bytes]:
 
 
 async def wait_for_end_of_input() -> None:
-    import trio  # the offline commands need this module, but not trio
-
     if not stat.S_ISFIFO(os.fstat(0).st_mode):
         await trio.to_thread.run_sync(_discard_input, abandon_on_cancel=True)
         return

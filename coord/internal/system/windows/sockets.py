@@ -35,7 +35,7 @@ _control_socket = api.declare(
 async def open_tcp_stream(host: str, port: int) -> trio.SocketStream:
     """Windows repeats a refused attempt for two seconds, by which time a client has reported a timeout. An
     attempt at an IP address is therefore repeated only once, and not at all on loopback."""
-    import trio  # the offline commands need this module, but not trio
+    import trio  # the health check needs this module, and starts faster without trio
 
     try:
         address = ip_address(host)

@@ -32,7 +32,8 @@ EXIT_CODES = """\b
 Exit codes, in addition to the command's own:
   123      lost or no longer guaranteed; the command was stopped
   124      not acquired in time (-E changes this code)
-  125      no connection, no permission, or any other error
+  125      no connection at the start or when the wait ends,
+           no permission, or any other error
   126 127  the command cannot be executed, or does not exist
   128+N    signal N killed the command or interrupted the wait
 """

@@ -11,6 +11,7 @@ the server proves that the session is alive.
 - A termination signal ends the wait for the lock. While the command runs, signals are forwarded to it.
 - The exit code is the command's, or 123 to 125 (see the constants), or 126 or 127 if the command cannot be
   executed or found, or 128 + N if signal N ends the wait. `conflict_code` can replace 124.
+- A wait that ends during an outage does not show that the lock is busy, so its exit code is 125.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from typing import Final
 import click
 import trio
 
-from coord import Client, CoordError
+from coord import Client, CoordError, SessionState
 from coord.cli.credentials import access_environment
 from coord.cli.job import ExitWith
 from coord.cli.locks.deadline import compute_deadlines, grace_period
@@ -128,9 +129,7 @@ async def lock(
         try:
             return (await command.acquire_and_run(acquire)).status
         except (trio.WouldBlock, trio.TooSlowError):
-            raise ExitWith(
-                options.conflict_code, f"lock {path} is not free{await _describe_holder(zk, path)}"
-            ) from None
+            raise await _explain_end_of_wait(zk, path, options, f"lock {path} is not free") from None
 
 
 async def elect(
@@ -156,10 +155,8 @@ async def elect(
             try:
                 result = await command.acquire_and_run(partial(election.lead, timeout=options.wait))
             except trio.TooSlowError:
-                holder = await _describe_holder(zk, path)
-                raise ExitWith(
-                    options.conflict_code, f"not elected within {options.wait:g} s{holder}"
-                ) from None
+                conflict = f"not elected within {options.wait:g} s"
+                raise await _explain_end_of_wait(zk, path, options, conflict) from None
             except ExitWith as loss:
                 if loss.code != LOST or not rejoin:
                     raise
@@ -168,6 +165,24 @@ async def elect(
                 if not (command.revoked and rejoin):
                     return result.status
             await trio.sleep(random.uniform(0, PAUSE_SECONDS))
+
+
+def describe_outage(zk: Client) -> str:
+    """Return why the client has no connection, or "" if it has one."""
+    if zk.session.state.value is SessionState.CONNECTED:
+        return ""
+    return f"no connection to {zk.session.outage or zk.hosts}"  # each server and why it failed
+
+
+async def _explain_end_of_wait(zk: Client, path: str, options: LockOptions, conflict: str) -> ExitWith:
+    """Return the exit for a wait that has ended without a grant. `conflict` is the message if it was busy."""
+    if not (outage := describe_outage(zk)):
+        holder = await _describe_holder(zk, path)
+        # The recipe may have found the server silent. A server that is only slow has answered by now.
+        if holder or zk.session.is_responsive():
+            return ExitWith(options.conflict_code, conflict + holder)
+        outage = describe_outage(zk) or f"{zk.session.server} does not answer"
+    return ExitWith(FAILED, f"{path}: stopped waiting: {outage}")
 
 
 async def _describe_holder(zk: Client, path: str) -> str:

@@ -20,7 +20,7 @@ from typing import Final
 
 import trio
 
-from coord import Client, CoordError, SessionState
+from coord import Client, CoordError
 from coord.cli.job import ExitWith
 from coord.cli.locks.run_locked import (
     FAILED,
@@ -29,6 +29,7 @@ from coord.cli.locks.run_locked import (
     GuardedCommand,
     LockOptions,
     check_program,
+    describe_outage,
     print_error,
 )
 from coord.client.compound_operations import owner_names
@@ -86,8 +87,7 @@ async def once(
                 await _work_until_settled(worker, job, due, command)
             except ClockSkewError as error:
                 raise ExitWith(FAILED, f"cannot start {path}: {error}") from None
-    if waiting.cancelled_caught and zk.session.state.value is not SessionState.CONNECTED:
-        outage = f"no connection to {zk.session.outage or zk.hosts}"  # each server and why it failed
+    if waiting.cancelled_caught and (outage := describe_outage(zk)):
         if command.status is None:
             raise ExitWith(FAILED, f"{path}: stopped waiting at the next scheduled time: {outage}")
         print_error(f"{path}: the result may not have been recorded, so the run may be repeated: {outage}")

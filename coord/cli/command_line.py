@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from difflib import get_close_matches
 from functools import partial
@@ -31,6 +31,7 @@ from coord.cli.output import print_warning
 from coord.cli.runner import Target, run_job
 from coord.cli.static_help import EPILOG, version_line
 from coord.client.environment import Credentials, parse_credentials, split_credentials, tls_settings_from
+from coord.internal.repeated_option import KEEP_ONE, RUN_FOR_EACH, why_ambiguous
 from coord.tools.command_io import Content
 from coord.wire.acl_text import parse_acl
 from coord.wire.records import ACL
@@ -93,6 +94,30 @@ def reject_empty(ctx: click.Context, param: click.Parameter, value: str | None) 
     if value == "":
         raise click.BadParameter("the value is empty", ctx, param)
     return value
+
+
+class TargetOption(click.Option):
+    """An option that names what the command acts on. It refuses different values, and gives the `advice`.
+
+    Only the parser collects all values. With ``multiple=True``, completion would offer the option again.
+    """
+
+    def __init__(self, *arguments: Any, advice: str = RUN_FOR_EACH, **settings: Any) -> None:
+        super().__init__(*arguments, **settings)
+        self._advice = advice
+
+    def add_to_parser(self, parser: Any, ctx: click.Context) -> None:
+        parser.add_option(obj=self, opts=self.opts, dest=self.name, action="append")
+
+    def handle_parse_result(
+        self, ctx: click.Context, opts: Mapping[str, Any], args: list[str]
+    ) -> tuple[Any, list[str]]:
+        name = str(self.name)
+        if values := opts.get(name):
+            if (error := why_ambiguous(values, self._advice)) and not ctx.resilient_parsing:
+                raise click.BadParameter(error, ctx, self)
+            opts = {**opts, name: values[-1]}
+        return super().handle_parse_result(ctx, opts, args)
 
 
 def show_version(ctx: click.Context, param: click.Parameter, wanted: bool) -> None:
@@ -243,7 +268,12 @@ watch_option = click.option(
     "it arrives.",
 )
 file_option = click.option(
-    "-f", "--file", metavar="FILE", help="Read the data from this file (- for standard input)."
+    "-f",
+    "--file",
+    cls=TargetOption,
+    advice=KEEP_ONE,
+    metavar="FILE",
+    help="Read the data from this file (- for standard input).",
 )
 stat_option = click.option("-s", "with_stat", is_flag=True, help="Also print the Stat.")
 VERSION: Final = click.IntRange(-(1 << 31), (1 << 31) - 1)

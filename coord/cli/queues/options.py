@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import click
 
-from coord.cli.command_line import cli, path_argument, reject_empty
+from coord.cli.command_line import TargetOption, cli, path_argument, reject_empty
 from coord.cli.job import Job, long_running, with_client, writing
 from coord.cli.queues import commands
 from coord.cli.queues.commands import QueueAddress
 from coord.cli.views.options import parse_session_id
+from coord.internal.repeated_option import KEEP_ONE
 from coord.recipes import CURATOR, KAZOO
 
 SECTION = "Locks, jobs and monitoring"
@@ -37,14 +38,22 @@ SECTION = "Locks, jobs and monitoring"
     metavar="N",
     help="Number of items, of held items and of dead letters to show.",
 )
-@click.option("--put-back", metavar="NAME", help="Enqueue this dead letter again, as a new item.")
+@click.option(
+    "--put-back", cls=TargetOption, metavar="NAME", help="Enqueue this dead letter again, as a new item."
+)
 @click.option("--put-back-all", is_flag=True, help="Enqueue all dead letters again, without a time limit.")
-@click.option("--remove", metavar="NAME", help="Remove a dead letter, or an item that nobody holds.")
-@click.option("--release", metavar="NAME", help="Take this item from its holder. Requires --force.")
+@click.option(
+    "--remove", cls=TargetOption, metavar="NAME", help="Remove a dead letter, or an item that nobody holds."
+)
+@click.option(
+    "--release", cls=TargetOption, metavar="NAME", help="Take this item from its holder. Requires --force."
+)
 @click.option("--force", is_flag=True, help="Accept that two workers may then process the item at once.")
 @click.option(
     "--session",
     "session_id",
+    cls=TargetOption,
+    advice=KEEP_ONE,
     callback=parse_session_id,
     metavar="ID",
     help="Release the item only if this session holds it.",

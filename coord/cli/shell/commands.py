@@ -24,6 +24,7 @@ from coord.__main__ import PROGRAMS
 from coord.cli.command_line import (
     CONTEXT_SETTINGS,
     SectionedGroup,
+    TargetOption,
     as_bytes,
     cli,
     explaining_unknown_options,
@@ -368,7 +369,14 @@ COMMANDS.add_command(_hidden_alias(quit_shell), "exit")
 
 
 @COMMANDS.command("multi")
-@click.option("-f", "--file", metavar="FILE", help="Read the operations from this file.")
+@click.option(
+    "-f",
+    "--file",
+    cls=TargetOption,
+    advice="put all operations in one file",
+    metavar="FILE",
+    help="Read the operations from this file.",
+)
 @click.argument("operations", nargs=-1)
 def multi(operations: tuple[str, ...], file: str | None) -> Job:
     """Run several operations in one transaction.

@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from coord.cli.command_line import cli, path_argument, wants_json
+from coord.cli.command_line import TargetOption, cli, path_argument, wants_json
 from coord.cli.job import Job, long_running, stream, with_client, with_servers, writing
 from coord.cli.views.watch import watch_subtree
 from coord.tools import lock_listing, lock_release
@@ -59,6 +59,7 @@ def parse_session_id(ctx: click.Context, param: click.Parameter, value: str | No
 @click.option(
     "--session",
     "session_id",
+    cls=TargetOption,
     callback=parse_session_id,
     metavar="ID",
     help="Affect only the holder with this session id, which `coord locks` shows. With --force, this is "

@@ -24,7 +24,14 @@ from coord import (
     Stat,
     Transaction,
 )
-from coord.cli.command_line import CONTEXT_SETTINGS, as_bytes, cli, path_argument, version_option
+from coord.cli.command_line import (
+    CONTEXT_SETTINGS,
+    TargetOption,
+    as_bytes,
+    cli,
+    path_argument,
+    version_option,
+)
 from coord.cli.job import Job, Needs
 from coord.cli.quoting import Command, UnclosedQuote, split
 from coord.cli.znodes import commands
@@ -181,7 +188,12 @@ OPERATIONS = click.Group(
 
 @cli.command()
 @click.option(
-    "-f", "--file", metavar="FILE", help="Read the operations from this file (- for standard input)."
+    "-f",
+    "--file",
+    cls=TargetOption,
+    advice="put all operations in one file",
+    metavar="FILE",
+    help="Read the operations from this file (- for standard input).",
 )
 @click.argument("operations", nargs=-1)
 def multi(operations: tuple[str, ...], file: str | None) -> Job:

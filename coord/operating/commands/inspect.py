@@ -26,6 +26,7 @@ from coord.operating.backups.archive_reader import (
     read_batches,
 )
 from coord.operating.backups.lost_writes import WritesLost, print_remark, require_no_lost_writes
+from coord.operating.commands.target_option import StoreTarget
 from coord.replica.audit import digest_names, names_of
 from coord.replica.request_parts import parts_of
 from coord.state.snapshot_codec import SnapshotScanner
@@ -398,6 +399,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument(
         "--path",
+        action=StoreTarget,
         dest="below",
         default=ROOT,
         metavar="ZNODE",

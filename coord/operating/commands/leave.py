@@ -11,6 +11,7 @@ import trio
 
 from coord.config.membership import MEMBER_ID_MAX
 from coord.errors import CoordError
+from coord.operating.commands.target_option import StoreTarget
 from coord.operating.joining.control_socket import (
     add_config_argument,
     call_server,
@@ -33,6 +34,7 @@ def _parser() -> argparse.ArgumentParser:
     which = parser.add_mutually_exclusive_group()
     which.add_argument(
         "--member",
+        action=StoreTarget,
         type=number_up_to(MEMBER_ID_MAX),
         metavar="ID",
         help="remove this other member instead, for example a dead one. `coord config` lists the ids",

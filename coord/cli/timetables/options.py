@@ -19,7 +19,7 @@ import click
 
 from coord import Client
 from coord.cli.child_command import RunsChildCommand, command_argument
-from coord.cli.command_line import TargetOption, as_bytes, cli, path_argument
+from coord.cli.command_line import as_bytes, cli, path_argument
 from coord.cli.job import Job, with_client, writing
 from coord.cli.locks.options import SECONDS
 from coord.cli.locks.run_locked import FAILED, LockOptions, print_error
@@ -126,13 +126,7 @@ def _zone_for(cron: str) -> str:
 @click.option(
     "--every", callback=parse_interval, metavar="5m", help="Interval of the crontab entry, at most 1h."
 )
-@click.option(
-    "--cron",
-    cls=TargetOption,
-    advice="use one crontab entry with its own PATH for each",
-    metavar='"*/5 * * * *"',
-    help="Cron expression of the crontab entry.",
-)
+@click.option("--cron", metavar='"*/5 * * * *"', help="Cron expression of the crontab entry.")
 @click.option(
     "--zone", metavar="NAME", help="Time zone of --cron.  [default: CRON_TZ, TZ, or this machine's]"
 )

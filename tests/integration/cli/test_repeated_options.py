@@ -30,7 +30,6 @@ REFUSAL = "expected one value, got '1' and '2'; "
         ("create /a {}", "--file"),
         ("set /a {}", "-f"),
         ("multi {}", "-f"),
-        ("once /job {} true", "--cron"),
     ],
 )
 def test_two_values_are_refused(refused, line, option):

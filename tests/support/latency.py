@@ -33,12 +33,13 @@ class _Delayed(Direction):
         return data
 
 
-async def forward_with_delay(near, open_far, delay):
-    """Connect `near` with the stream that `open_far` returns. Each direction takes `delay()` seconds."""
+async def forward_with_delay(near, open_far, delay, reply_delay=None):
+    """Connect `near` with the stream that `open_far` returns. Each direction takes `delay()` seconds, unless
+    the one towards `near` has its own `reply_delay`."""
     async with trio.open_nursery() as collectors:
         outbound = _Delayed(near, delay)
         collectors.start_soon(outbound.collect)
-        inbound = _Delayed(await open_far(), delay)
+        inbound = _Delayed(await open_far(), reply_delay or delay)
         collectors.start_soon(inbound.collect)
         await forward(outbound, inbound)
         collectors.cancel_scope.cancel()

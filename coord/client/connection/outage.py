@@ -52,6 +52,9 @@ class Outage:
         self._last_round: dict[Address, str] = {}  # the reasons of the previous round
         self._logged: set[tuple[Address, str]] = set()  # the single attempts that were logged
         self.reachable: set[Address] = set()  # these accepted the connection, but the handshake failed
+        self._handshake_failures: set[str] = set()  # why the handshakes of this round failed
+        self.may_be_slow = False
+        """Whether the previous round reached servers, and every handshake ran out of time."""
         self._rounds_behind: dict[Address, int] = {}  # counts consecutive rounds
         self._all_behind_since = inf
         self._began_at = inf  # when the current outage (the time without a connection) began
@@ -69,6 +72,8 @@ class Outage:
     def record_failure(self, address: Address, why: str, *, reachable: bool = False) -> bool:
         """Record a failed attempt, and return whether it should be logged."""
         self._reasons[address] = why
+        if reachable:
+            self._handshake_failures.add(why)
         if reachable and address.is_confirmed:
             self.reachable.add(address)
         if (address, why) in self._logged or len(self._logged) == LOGGED_FAILURES_MAX:
@@ -92,6 +97,8 @@ class Outage:
         reasons, self._reasons = self._reasons, {}
         self._last_round = reasons
         self.reachable.clear()
+        self.may_be_slow = self._handshake_failures == {TIMED_OUT}
+        self._handshake_failures.clear()
         if not reasons:
             return ""
         self._all_behind_since = min(self._all_behind_since, now) if self._all_hosts_behind(reasons) else inf

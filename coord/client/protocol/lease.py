@@ -16,6 +16,10 @@ granted only if that acknowledgement is not too old.
 The reply to a ping may wait behind a long download. While data arrives, the client sends another ping every
 T/3, so that the server keeps the session. Each reply acknowledges only the oldest unanswered ping, so the
 lease can run out meanwhile.
+
+If a handshake has taken longer than T/6, the client waits that much longer for the reply to a ping, until any
+request is answered within T/6. Otherwise each connection on a slow link would renew the session, and end
+before the client could release a lock.
 """
 
 from __future__ import annotations
@@ -56,6 +60,7 @@ class SessionLease:
         "initial_timeout",
         "quorum_acknowledged_at",
         "received_at",
+        "slow_round_trip",
         "timeout",
         "trusted_until",
         "unanswered_pings",
@@ -75,6 +80,7 @@ class SessionLease:
         self.verified_at = -inf  # a liveness check has shown that the session lasts one timeout from here
         self.trusted_until = -inf  # the end of the provisional lease
         self.received_at = -inf  # when any bytes last arrived
+        self.slow_round_trip = 0.0  # the duration of a slow handshake, until a request is answered quickly
         self.unanswered_pings: list[float] = []  # when each was sent on the current connection, oldest first
 
     @property
@@ -86,6 +92,12 @@ class SessionLease:
         """
         if self.acks_reliable is False:
             return max(self.verified_at + self.timeout * (1 - MARGIN), self.trusted_until)
+        return self.quorum_acknowledged_at + self.timeout * (1 - MARGIN)
+
+    @property
+    def acknowledged_until(self) -> float:
+        """Like `valid_until`, as if all acknowledgements were reliable. With Apache ZooKeeper, a client that
+        holds no grant makes no liveness checks, and so has no other measure of the time that it has left."""
         return self.quorum_acknowledged_at + self.timeout * (1 - MARGIN)
 
     def is_verified(self, now: float) -> bool:
@@ -110,7 +122,7 @@ class SessionLease:
         silent_since = max(self.unanswered_pings[0], self.received_at)
         if self.acks_reliable is None:  # the early ping was a precaution, and does not shorten the wait
             silent_since = max(silent_since, self.acknowledged_at + self.timeout * PING_AFTER)
-        return silent_since + self.timeout * PING_TIMEOUT
+        return silent_since + self.timeout * PING_TIMEOUT + self.slow_round_trip
 
     def set_granted_timeout(self, timeout: float, *, new: bool) -> None:
         """Record the timeout that the server granted for a `new` session or a resumed one."""
@@ -127,8 +139,15 @@ class SessionLease:
         self.timeout = min(self.timeout, self.initial_timeout)
         self.trust_provisionally(now)
 
+    def acknowledge_handshake(self, sent_at: float) -> None:
+        """Record the reply to a connect request that was sent at `sent_at`."""
+        self.slow_round_trip = self.received_at - sent_at
+        self.acknowledge(sent_at)
+
     def acknowledge(self, sent_at: float) -> None:
         """Record the reply to a request that was sent at `sent_at`."""
+        if self.slow_round_trip and self.received_at - sent_at < self.timeout * PING_TIMEOUT:
+            self.slow_round_trip = 0.0
         if sent_at > self.acknowledged_at:
             self.acknowledged_at = sent_at
         if sent_at > self.quorum_acknowledged_at and self.has_quorum:
@@ -140,9 +159,7 @@ class SessionLease:
 
     def trust_provisionally(self, now: float) -> None:
         """Let unreliable acknowledgements extend the lease briefly, until a liveness check has finished."""
-        until = min(
-            self.quorum_acknowledged_at + self.timeout * (1 - MARGIN), now + self.timeout * PROVISIONAL_TRUST
-        )
+        until = min(self.acknowledged_until, now + self.timeout * PROVISIONAL_TRUST)
         self.trusted_until = max(self.trusted_until, until)
 
     def add_suspended_time(self, seconds: float) -> None:

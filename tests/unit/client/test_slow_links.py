@@ -233,3 +233,47 @@ def test_a_download_that_stalls_is_left_after_a_sixth_of_the_timeout(downloading
     assert downloading.next_tick == 14
     with pytest.raises(coord.ConnectionLost, match=r"silent for 2\.0 s"):
         downloading.tick(14)
+
+
+# -- slow replies ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("reply_seconds", "silence_seconds"), [(3, 2 + 5), (1, 2)])
+def test_a_slow_handshake_extends_the_limit_of_a_ping_until_a_reply_is_quick(reply_seconds, silence_seconds):
+    session = Session(12)
+    session.attach(0)
+    session.receive(CONNECTED, 5)
+    session.lease.acks_reliable = True
+    session.tick(5)
+    assert session.lease.silence_deadline == 5 + 2 + 5
+    session.receive(PONG, 5 + reply_seconds)
+    session.tick(9)
+    assert session.lease.silence_deadline == 9 + silence_seconds
+
+
+@pytest.mark.parametrize(("connect_timeout", "after_lease"), [(None, 24), (2, 2)])
+async def test_only_the_default_limit_grows_and_only_after_the_lease(
+    autojump_clock, nursery, connect_timeout, after_lease
+):
+    attempts = []
+
+    async def serve(stream):
+        began = trio.current_time()
+        if b"srvr" in await stream.receive_some():
+            return
+        if not attempts:
+            attempts.append(None)
+            await stream.send_all(CONNECTED)
+            await trio.sleep(0.1)
+            return
+        async for _ in stream:
+            pass
+        attempts.append((began, round(trio.current_time() - began, 2)))
+
+    hosts = f"{HOST}:{await listen(nursery, serve)}"
+    async with coord.connect(hosts, timeout=12, connect_timeout=connect_timeout) as zk:
+        lease_end = zk.session.valid_until
+        await trio.sleep(40)
+        finished = attempts[1:]
+    assert {seconds for began, seconds in finished if began < lease_end} == {2}
+    assert {seconds for began, seconds in finished if began > lease_end} == {after_lease}

@@ -247,3 +247,26 @@ async def test_a_number_in_another_codec_is_a_layout_conflict(zk: Client, theirs
     with pytest.raises(LayoutConflict, match="same codec"):
         await Counter(zk, PATH, codec=ours).add(1)
     assert await Counter(zk, PATH, codec=theirs).value() == 5
+
+
+async def test_the_pause_after_a_conflict_does_not_grow_with_an_outage(nursery, autojump_clock):
+    async def end_outage_with_conflict():
+        await trio.sleep(60)
+        await server.start()
+        await is_writing.wait()
+        await Counter(rival, PATH).add(1)
+        limit.relative_deadline = 2.1
+        proxy.let_pass()
+
+    async with (
+        embedded_server(tick_time=2) as server,
+        open_proxy(server.connect_string) as proxy,
+        coord.connect(proxy.hosts) as zk,
+        coord.connect(server.connect_string) as rival,
+    ):
+        await Counter(zk, PATH).set(0)
+        await server.kill()
+        is_writing = proxy.hold(Op.SET_DATA)
+        nursery.start_soon(end_outage_with_conflict)
+        with trio.fail_after(100) as limit:
+            assert await Counter(zk, PATH).add(1) == 2

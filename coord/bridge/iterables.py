@@ -32,6 +32,8 @@ ITERABLE_PARAMETERS: Final = NESTED_PARAMETERS | {
 iterable too, but must keep their type."""
 # fmt: on
 
+_BUFFERS_PARAMETER: Final = ("put_all", "items")
+"""The items of other parameters must keep their type, although some are buffers, such as NumPy's integers."""
 _SINGLE_VALUE_TYPES: Final = (str, bytes, bytearray, memoryview, os.PathLike, type)
 _COLLECTION_TYPES: Final = frozenset((list, tuple, set, frozenset, dict, range))
 _GENERATOR_TYPES: Final = (GeneratorType, map, filter)
@@ -52,9 +54,12 @@ def read_iterables(
     def read(name: str, value: Any) -> Any:
         if not needs_reading(value):
             return value
+        has_buffers = is_own_function and (fn.__name__, name) == _BUFFERS_PARAMETER
         if isinstance(value, _GENERATOR_TYPES):
-            return list(value)
+            return _copy_buffers(value) if has_buffers else list(value)
         with _event_loop_hidden():
+            if has_buffers:
+                return _copy_buffers(value)
             if not is_own_function:
                 _fill_cache(value)
                 return value
@@ -104,6 +109,18 @@ def _copy(value: Any) -> Any:
     if not _may_be_lazy(value):
         return value
     return dict(value) if isinstance(value, Mapping) else list(value)
+
+
+def _copy_buffers(items: Iterable[Any]) -> list[Any]:
+    """Copy each buffer at once, because the iterable may reuse it for the next item."""
+    return [item if isinstance(item, bytes | str) else _content_of(item) for item in items]
+
+
+def _content_of(item: Any) -> Any:
+    try:
+        return memoryview(item).tobytes()
+    except TypeError:
+        return item  # The queue checks it.
 
 
 def _fill_cache(value: Any) -> None:

@@ -33,7 +33,7 @@ import trio
 
 from coord import Client, ConnectionLost, CoordError, SessionState
 from coord.internal.urgent_warning import warn
-from coord.internal.values import Duration, check_flag, checked_seconds
+from coord.internal.values import Duration, check_wait, checked_seconds
 from coord.recipes.base.attempts import one_attempt, wait_for_others
 
 T = TypeVar("T")
@@ -128,7 +128,7 @@ class WaitLimit:
         if isinstance(timeout, _SharedTimeout):
             return timeout.limit
         seconds = checked_timeout(timeout)
-        check_flag(wait, "wait")
+        check_wait(wait)
         now = trio.current_time()
         if seconds == 0:
             return cls(False, seconds, math.inf, trio.TooSlowError, now)

@@ -1,5 +1,6 @@
 """A program's iterables are read in the caller's thread."""
 
+import array
 import asyncio
 import inspect
 import io
@@ -125,6 +126,30 @@ def test_methods_and_constructors_in_threads(zk, kind):
     partitioner.set_items(items=kind("b", "c"))
     assert sorted(partitioner.items) == ["b", "c"]
     assert len(blocking.Queue(zk, "/queue", acl=kind(*coord.OPEN_ACL)).put_all(kind("x", "y"))) == 2
+
+
+def refill(buffer):
+    for value in b"ab":
+        buffer[0] = value
+        yield buffer
+
+
+@pytest.mark.parametrize("wrap", [iter, itertools.chain])
+@pytest.mark.parametrize("buffer", [bytearray(1), memoryview(bytearray(1)), array.array("B", [0])])
+def test_put_all_copies_each_buffer_when_it_is_yielded(world, buffer, wrap):
+    async def put_with_asyncio():
+        async with aio.connect(world.hosts) as zk:
+            await aio.Queue(zk, "/queue").put_all(items=wrap(refill(buffer)))
+
+    asyncio.run(put_with_asyncio())
+    with blocking.connect(world.hosts) as zk:
+        queue = blocking.Queue(zk, "/queue")
+        queue.put_all(wrap(refill(buffer)))
+        for expected in b"a", b"b", b"a", b"b":
+            with queue.take() as item:
+                assert item.data == expected
+        with pytest.raises(TypeError, match="data must be bytes or str, not int"):
+            queue.put_all(wrap(iter([1])))
 
 
 def test_asyncio(world):

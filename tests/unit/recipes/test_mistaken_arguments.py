@@ -3,7 +3,7 @@
 import json
 import struct
 from contextlib import AsyncExitStack
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from math import inf, nan
 from pathlib import PurePosixPath
@@ -272,3 +272,18 @@ async def test_a_broker_id_that_is_no_number_matches_nothing(zk, nursery, autoju
         assert (state.isr, len(warnings())) == ((1, 2, 12), 2)
         state = await topics.change_isr(("t", 0), leader=1, leader_epoch=0, remove="12")
         assert state.isr == (1, 2)
+
+
+WAITS = {
+    "Lock": lambda zk, wait: recipes.Lock(zk, "/a").acquire(wait=wait),
+    "MultiLock": lambda zk, wait: recipes.MultiLock(recipes.Lock(zk, "/a")).acquire(wait=wait),
+    "Semaphore": lambda zk, wait: recipes.Semaphore(zk, "/a", 1).acquire(wait=wait),
+    "Election": lambda zk, wait: recipes.Election(zk, "/a").lead(wait=wait),
+}
+
+
+@pytest.mark.parametrize("recipe", WAITS)
+@pytest.mark.parametrize(("wait", "count"), [(5, 1), (0.5, 1), (timedelta(seconds=5), 1), (1, 0), (0, 0)])
+async def test_a_duration_for_wait_causes_a_warning(zk, warnings, recipe, wait, count):
+    await enter(WAITS[recipe](zk, wait))
+    assert ["`timeout`" in warning for warning in warnings()] == [True] * count

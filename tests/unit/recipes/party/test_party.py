@@ -18,6 +18,7 @@ from trio.testing import MockClock
 import coord
 from coord import BadArguments, Client, RequestTooLarge, SessionState
 from coord.recipes.party.layout import PARTY_LAYOUTS, member_znode_name
+from coord.recipes.primitives import EphemeralNode
 from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import (
@@ -749,3 +750,29 @@ async def test_a_member_that_may_not_be_read_does_not_hide_the_others(hosts: str
             assert data_of(await Party(zk, PATH).members()) == [b"seen"]
             async with Party(zk, PATH).watch() as changes:
                 await until_data(changes, [b"seen"])
+
+
+async def test_a_member_copies_a_memoryview(zk):
+    buffer = bytearray(b"one")
+    async with Party(zk, "/party").join(memoryview(buffer)) as member:
+        buffer[:] = b"two"
+        assert member.data == b"one"
+
+
+@pytest.mark.parametrize("kind", ["member", "node"])
+async def test_a_cancelled_update_writes_the_content_that_it_was_given(hosts, kind):
+    buffer = bytearray(b"one")
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts) as zk:
+        block = Party(zk, "/party").join() if kind == "member" else EphemeralNode(zk, "/node").keep()
+        async with block as node:
+            proxy.hold(Op.SET_DATA)
+            for data in b"first", buffer:
+                with trio.move_on_after(0.1):
+                    await node.update(data)
+            buffer[:] = b"two"
+            proxy.let_pass()
+            async with zk.watch_data(node.path) as states:
+                async for state in states:
+                    if state.data not in (b"", b"first"):
+                        break
+            assert state.data == b"one"

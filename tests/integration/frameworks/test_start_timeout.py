@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from datetime import timedelta
+from math import inf
 
 import pytest
 from apscheduler.schedulers.background import BackgroundScheduler
@@ -58,7 +59,7 @@ def test_a_lifespan_provides_its_client(coord_server, name):
 @pytest.mark.parametrize("options", [{"start_timeout": SECONDS}, {"patience": timedelta(seconds=SECONDS)}])
 def test_a_lifespan_that_waits_for_the_client_still_fails_to_start(coord_server, options):
     async def start():
-        async with lifespan(coord_server.connect_string, startup_wait=0, **options)(None) as state:
+        async with lifespan(coord_server.connect_string, startup_wait=inf, **options)(None) as state:
             await asyncio.wait_for(state["coord"].connected(), WAIT_SECONDS)
 
     coord_server.kill()

@@ -66,6 +66,11 @@ class Outage:
         """A description of why each server failed, or "" if no attempt has failed."""
         return _format_reasons({**self._last_round, **self._reasons})
 
+    @property
+    def addresses(self) -> list[Address]:
+        """The confirmed addresses that the previous round has tried."""
+        return [address for address in self._last_round if address.is_confirmed]
+
     def record_disconnection(self, now: float) -> None:
         self._disconnected_at = now
 

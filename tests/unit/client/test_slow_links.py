@@ -277,3 +277,71 @@ async def test_only_the_default_limit_grows_and_only_after_the_lease(
         finished = attempts[1:]
     assert {seconds for began, seconds in finished if began < lease_end} == {2}
     assert {seconds for began, seconds in finished if began > lease_end} == {after_lease}
+
+
+class Member:
+    """Answers handshakes and `srvr` only while it is told to."""
+
+    def __init__(self):
+        self.answers_handshakes = True
+        self.answers_probes = True
+        self.waits = []
+        self.connection = trio.CancelScope()
+
+    async def serve(self, stream):
+        began = trio.current_time()
+        is_probe = await stream.receive_some() == b"srvr"
+        if is_probe and self.answers_probes:
+            await stream.send_all(b"Zxid: 0x1\nMode: follower\n")
+        elif not is_probe and self.answers_handshakes:
+            await stream.send_all(CONNECTED)
+            with trio.CancelScope() as self.connection:
+                await trio.sleep_forever()
+        else:
+            async for _ in stream:
+                pass
+            if not is_probe:
+                self.waits.append(round(trio.current_time() - began))
+
+    def freeze(self):
+        self.answers_handshakes = False
+        self.answers_probes = False
+        self.connection.cancel()
+
+
+async def test_a_long_wait_at_a_frozen_server_ends_when_another_one_returns(autojump_clock, nursery):
+    members = {}
+    for _ in range(3):
+        member = Member()
+        members[f"{HOST}:{await listen(nursery, member.serve)}"] = member
+    for returning in members.values():
+        returning.answers_handshakes = True
+        async with coord.connect(list(members), timeout=12) as zk:
+            for member in members.values():
+                member.freeze()
+            await trio.sleep(16)
+            returning.answers_handshakes = True
+            returning.answers_probes = True
+            with trio.fail_after(5):
+                await zk.session.state.wait_value(coord.SessionState.CONNECTED)
+
+
+async def test_a_server_that_answers_only_probes_gets_the_whole_wait(autojump_clock, nursery):
+    member = Member()
+    async with coord.connect(f"{HOST}:{await listen(nursery, member.serve)}", timeout=12):
+        member.freeze()
+        member.answers_probes = True
+        await trio.sleep(45)
+    assert 24 in member.waits
+
+
+async def test_a_client_that_resumes_a_session_keeps_the_usual_limit(autojump_clock, nursery):
+    member = Member()
+    member.freeze()
+    hosts = f"{HOST}:{await listen(nursery, member.serve)}"
+    with pytest.raises(trio.TooSlowError):
+        async with coord.connect(
+            hosts, timeout=12, session=coord.SessionHandle(7, bytes(16)), start_timeout=11
+        ):
+            pass
+    assert max(member.waits) == 2

@@ -67,6 +67,20 @@ def test_a_lifespan_that_waits_for_the_client_still_fails_to_start(coord_server,
         asyncio.run(start())
 
 
+def test_the_traceback_does_not_grow_with_each_call(coord_server):
+    async def measure_tracebacks():
+        async with lifespan(coord_server.connect_string, start_timeout=SECONDS)(None) as state:
+            for _ in range(3):
+                with pytest.raises(aio.TooSlowError) as raised:
+                    await state["coord"].connected()
+                lengths.add(len(raised.traceback))
+
+    lengths = set()
+    coord_server.kill()
+    asyncio.run(measure_tracebacks())
+    assert len(lengths) == 1
+
+
 def test_a_beat_becomes_the_leader(coord_server, caplog):
     caplog.set_level("INFO", "coord.contrib")
     coord_server.kill()

@@ -1,0 +1,68 @@
+"""Repairs keep every log that may have the only copy of a write, but do not fill the disk."""
+
+import pytest
+
+from coord.storage import damaged_log
+from coord.storage.log import Log
+from tests.support.syncs import replace_syncs
+
+EPOCH = 1 << 32
+
+
+@pytest.fixture
+def directory(tmp_path, monkeypatch):
+    replace_syncs(monkeypatch, lambda fd: None)
+    return tmp_path / "log"
+
+
+def write_segments(directory, count):
+    log = Log.open(directory)
+    for _ in range(count):
+        zxid = max(log.last_zxid, EPOCH) + 1
+        log.append(zxid, zxid, b"write")
+        log.roll()
+    log.close()
+
+
+def damage(directory):
+    """Add three segments, and lose the middle one."""
+    write_segments(directory, 3)
+    sorted(directory.iterdir())[-2].unlink()
+
+
+def names(directory):
+    return sorted(path.name for path in directory.parent.iterdir())
+
+
+def test_a_second_repair_keeps_both_logs(directory):
+    for expected in "log.damaged", "log.damaged.2":
+        damage(directory)
+        assert damaged_log.repair(directory, 0, has_voted=True)[0].name == expected
+    assert names(directory) == ["log", "log.damaged", "log.damaged.2"]
+
+
+@pytest.mark.parametrize("has_voted", [False, True])
+def test_a_restart_loop_keeps_only_the_first_log(directory, has_voted):
+    damage(directory)
+    newest = max(directory.iterdir()).name
+    for _ in range(5):
+        kept, _ = damaged_log.repair(directory, 0, has_voted=has_voted)
+        assert (kept / newest).exists()
+    assert names(directory) == ["log", "log.damaged"]
+
+
+def test_a_member_without_a_vote_keeps_no_second_log(directory):
+    for _ in range(3):
+        damage(directory)
+        damaged_log.repair(directory, 0, has_voted=False)
+    assert names(directory) == ["log", "log.damaged"]
+
+
+def test_a_disk_that_fails_after_each_catch_up_does_not_fill_up(directory):
+    (directory.parent / "log.damaged.mine").mkdir()
+    for _ in range(8):
+        damage(directory)
+        kept, _ = damaged_log.repair(directory, 0, has_voted=True)
+        assert kept.exists()
+    assert len(names(directory)) == 4
+    assert "log.damaged.mine" in names(directory)

@@ -30,8 +30,8 @@ from coord.internal.logs import fields
 from coord.internal.tasks import leaf_exceptions
 from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.server.backoff import Backoff
-from coord.server.disk.disk_owner import LogVolumeWaiter
 from coord.server.disk.free_space import free_bytes, reclaim_space
+from coord.server.disk.log_volume import LogVolumeWaiter
 from coord.server.disk.saved_membership import NewerMembership
 from coord.server.environment import Environment
 from coord.server.garbage_collector import collect_everything, tuned_collector

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import os
 import shlex
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -31,9 +32,9 @@ from coord.operating.backups.archive_reader import (
 from coord.server.disk.recovering_voter import VoteLoss, recorded_data_loss, recorded_vote_loss
 from coord.storage import snapshots
 from coord.storage.damaged_log import require_extent
-from coord.storage.files import StorageDamaged, UnknownFormat
+from coord.storage.files import StorageDamaged, StorageFailed, UnknownFormat
 from coord.storage.metadata_files import load_extent
-from coord.storage.segments import read_header
+from coord.storage.segments import read_header, scan_live_segment
 
 
 class WritesLost(CoordError):
@@ -69,6 +70,31 @@ def require_no_lost_writes(path: Path, command: str) -> int:
             raise WritesLost(path, reached, CoordError(loss))
         print_remark(f"{command}: warning: {loss}; for the latest data, use another member")
     return reached
+
+
+def describe_incomplete_write(path: Path, offset: int) -> str:
+    return (
+        f"{path}: the data after byte {offset} is an incomplete write, either interrupted or still in "
+        "progress"
+    )
+
+
+def print_incomplete_write(path: Path, offset: int, command: str) -> None:
+    """The files cannot tell an incomplete write from a copy that was cut, but the operator can."""
+    print_remark(
+        f"{command}: note: {describe_incomplete_write(path, offset)}. Unless the server had crashed or was "
+        "running, this is an incomplete copy, and later writes are missing"
+    )
+
+
+def note_incomplete_writes(segments: Iterable[Path], command: str) -> None:
+    """Print a note for each directory whose newest segment ends in an incomplete write."""
+    newest = {path.parent: path for path in sorted(segments)}
+    for path in newest.values():
+        with suppress(StorageDamaged, StorageFailed):  # The command reports the errors that concern it.
+            scan = scan_live_segment(path, sealed=False)
+            if scan.dropped:
+                print_incomplete_write(path, scan.end, command)
 
 
 def print_remark(line: str) -> None:

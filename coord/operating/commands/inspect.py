@@ -25,7 +25,12 @@ from coord.operating.backups.archive_reader import (
     lacks_log,
     read_batches,
 )
-from coord.operating.backups.lost_writes import WritesLost, print_remark, require_no_lost_writes
+from coord.operating.backups.lost_writes import (
+    WritesLost,
+    describe_incomplete_write,
+    print_remark,
+    require_no_lost_writes,
+)
 from coord.operating.commands.target_option import StoreTarget
 from coord.replica.audit import digest_names, names_of
 from coord.replica.request_parts import parts_of
@@ -220,6 +225,12 @@ class Inspector:
 
     def _segment(self, path: Path, has_successor: bool) -> None:
         size, scan = total_size([path]), scan_live_segment(path, has_successor)
+        self._entries(path, size)
+        if scan.dropped:
+            note = describe_incomplete_write(path, scan.end)
+            self._report(note, {"file": str(path), "unfinished_from": scan.end})
+
+    def _entries(self, path: Path, size: int) -> None:
         first = last = None
         for first_zxid, last_zxid, payload in read_valid_prefix(path):
             first, last = first or (first_zxid, payload), (last_zxid, payload)
@@ -242,12 +253,6 @@ class Inspector:
                 "last_time": utc_time(last_ms),
             },
         )
-        if scan.dropped:
-            note = (
-                f"{path}: the data after byte {scan.end} is an incomplete write, either interrupted or "
-                "still in progress"
-            )
-            self._report(note, {"file": str(path), "unfinished_from": scan.end})
 
     def _state(self, path: Path, chunks: Iterator[bytes]) -> None:
         """Describe the state in a snapshot or a backup, with the sizes of its subtrees."""

@@ -25,11 +25,13 @@ from coord.config import Config
 from coord.config.membership import InvalidStoredMembers, Membership
 from coord.errors import CoordError
 from coord.operating.backups.archive_reader import DataNotFound
+from coord.operating.backups.lost_writes import note_incomplete_writes
 from coord.operating.backups.new_ensemble import coord_directories_of, roll_back
 from coord.operating.backups.rollback_epoch import RAISE_OPTION, add_raise_option
 from coord.operating.commands.restore import INIT_HINT, read_offline_config
 from coord.operating.joining.member_disk import FENCE_FILE, MEMBERS_FILE, drop_records, saved_membership_in
-from coord.server.disk.disk_owner import claim_disk, lock_directories, require_log_volume, write_owner_files
+from coord.server.disk.disk_owner import claim_disk, lock_directories, write_owner_files
+from coord.server.disk.log_volume import require_log_volume
 from coord.server.disk.recovering_voter import recorded_data_loss
 from coord.server.disk.recovery import load_newest_snapshot
 from coord.server.disk.restored_backup import restore_evidence
@@ -47,6 +49,7 @@ from coord.storage.files import (
     wrap_os_errors,
 )
 from coord.storage.metadata_files import LOG_DIR, SNAPSHOT_DIR, add_version_hint
+from coord.storage.segments import segment_paths
 from coord.storage.unfinished import is_unfinished
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op
@@ -89,6 +92,14 @@ def read_disk(config: Config) -> SalvagedState:
     with add_version_hint(coord_dir):
         _read_metadata(salvaged, coord_dir, coord_log_dir)
     return salvaged
+
+
+def note_end_of_log(config: Config, command: str) -> None:
+    """Print a note if the log ends in an incomplete write. Raises `StorageFailed`."""
+    directory = coord_directories_of(config)[1] / LOG_DIR
+    with wrap_os_errors(directory):
+        segments = segment_paths(directory) if directory.exists() else []
+    note_incomplete_writes(segments, command)
 
 
 def _read_snapshot_and_log(coord_dir: Path, coord_log_dir: Path) -> SalvagedState:
@@ -312,6 +323,7 @@ def _salvage(config: Config, *, should_write: bool, highest_token: int | None) -
     require_log_volume(config)
     with lock_directories(*coord_directories_of(config)):
         salvaged = read_disk(config)
+        note_end_of_log(config, "coord salvage")
         if is_unfinished(coord_directories_of(config)[0]):
             print("An earlier run was interrupted. This one continues from the data that it has kept.")
         machine = salvaged.machine

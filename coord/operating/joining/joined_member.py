@@ -45,7 +45,7 @@ from coord.operating.joining.reconcile import Reconciler
 from coord.operating.joining.startup import MemberStartup, read_membership
 from coord.operating.joining.stateful_set import surplus_members
 from coord.operating.joining.stopped_port import report_stop
-from coord.server.disk.disk_owner import LogVolumeWaiter
+from coord.server.disk.log_volume import LogVolumeWaiter
 from coord.server.environment import Environment
 from coord.server.server import ServerHooks
 from coord.server.supervisor import Supervisor

@@ -3,37 +3,30 @@
 If two servers shared a directory, or a member had another member's disk, their data would be mixed. The file
 `owner` in `coord_dir` (dataDir/coord) and in `coord_log_dir` (dataLogDir/coord) prevents that: it records a
 random disk id, the member's id and the path of dataDir. A disk from a different ensemble is detected later,
-in the handshake with the other members. The file also tells a volume that is not mounted from one that has
-lost its log.
+in the handshake with the other members.
 """
 
 from __future__ import annotations
 
 import logging
 import secrets
-import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
-from itertools import count
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-import trio
-
-from coord.config import Config
 from coord.errors import CoordError
 from coord.internal.logs import fields
 from coord.internal.system.permissions import revoke_other_access
 from coord.state.machine import SECRET_BYTES, ensemble_of
 from coord.storage.files import (
     StorageDamaged,
-    StorageFailed,
     UnknownFormat,
     describe_os_error,
     lock_directory,
     wrap_os_errors,
 )
-from coord.storage.metadata_files import COORD_DIR, LOG_DIR, Owner, load_owner, save_owner
+from coord.storage.metadata_files import Owner, load_owner, save_owner
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op
 
@@ -42,63 +35,9 @@ log = logging.getLogger("coord.storage")
 STAGING_DIRECTORY: Final = "coord-prepared"
 """The directory in dataDir and dataLogDir that holds the migrated data until ZooKeeper has stopped."""
 
-_VOLUME_POLL_SECONDS: Final = 1.0
-_ATTEMPTS_PER_MESSAGE: Final = 60
-
 
 class WrongDisk(CoordError):
     """The directory belongs to another server."""
-
-
-class LogVolumeMissing(WrongDisk):
-    """dataLogDir lacks all files of the server whose data is in dataDir."""
-
-
-def require_log_volume(config: Config) -> None:
-    """Raise `LogVolumeMissing` if dataLogDir seems not to be mounted. This only reads, so call it before
-    `lock_directories`, which creates files. Also raises `StorageFailed`."""
-    if config.data_dir is None or config.log_dir is None:
-        return
-    coord_dir, coord_log_dir = config.data_dir / COORD_DIR, config.log_dir / COORD_DIR
-    with wrap_os_errors(coord_dir):
-        # A first start that is killed may leave `owner` in dataDir alone, but it has not saved `epochs` yet.
-        was_used = (coord_dir / "owner").exists() and (coord_dir / "epochs").exists()
-        has_own_log = (coord_dir / LOG_DIR).exists()  # dataLogDir has just been added to zoo.cfg
-    with wrap_os_errors(coord_log_dir):
-        is_mounted = (coord_log_dir / "owner").exists() or (coord_log_dir / LOG_DIR).exists()
-    if was_used and not has_own_log and not is_mounted:
-        create = shlex.join(["mkdir", "-p", str(coord_log_dir)])
-        copy = shlex.join(["cp", str(coord_dir / "owner"), str(coord_log_dir)])
-        raise LogVolumeMissing(
-            f"expected this server's log in {coord_log_dir}, but found none of its files: mount the volume, "
-            f"or correct dataLogDir. If the log is lost for good, run `{create} && {copy}` as the server's "
-            "user. A member then catches up from the others, and a sole voter needs `coord salvage`"
-        )
-
-
-class LogVolumeWaiter:
-    def __init__(self) -> None:
-        self.reason = ""
-        """Why `wait` has not returned yet, or "" if it is not waiting."""
-
-    async def wait(self, config: Config) -> None:
-        """Return once `require_log_volume` succeeds."""
-        for attempt in count():
-            self.reason = _why_missing(config)
-            if not self.reason:
-                return
-            if attempt % _ATTEMPTS_PER_MESSAGE == 0:
-                log.error("waiting for the log volume", extra=fields(reason=self.reason))
-            await trio.sleep(_VOLUME_POLL_SECONDS)
-
-
-def _why_missing(config: Config) -> str:
-    try:
-        with suppress(StorageFailed):  # the start that follows reports it
-            require_log_volume(config)
-    except LogVolumeMissing as missing:
-        return str(missing)
-    return ""
 
 
 @contextmanager

@@ -13,6 +13,7 @@ it has caught up (see `recovering_voter`). An operator overrides that with the f
 from __future__ import annotations
 
 import logging
+import shlex
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
@@ -35,13 +36,8 @@ from coord.replica.members.membership_changes import (
     stored_configuration,
 )
 from coord.replica.stats import ServerStats
-from coord.server.disk.disk_owner import (
-    claim_disk,
-    ensemble_id_from_log,
-    lock_directories,
-    require_log_volume,
-    write_owner_files,
-)
+from coord.server.disk.disk_owner import claim_disk, ensemble_id_from_log, lock_directories, write_owner_files
+from coord.server.disk.log_volume import find_unused_log, require_log_volume
 from coord.server.disk.migration_checks import check_migration, require_migrated_data
 from coord.server.disk.recovering_voter import (
     VoteLoss,
@@ -54,7 +50,7 @@ from coord.server.disk.recovering_voter import (
 )
 from coord.server.disk.restored_backup import REPORTED_BY_PEERS, StartTracker, record_start, restore_evidence
 from coord.server.disk.saved_membership import SavedMembership
-from coord.server.disk.stale_copy import mark_if_replaced
+from coord.server.disk.stale_copy import mark_end_of_log
 from coord.server.disk.writer import Disk, MemoryDisk, ThreadedDisk
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
@@ -82,11 +78,6 @@ PEER_WAIT_MS: Final = 1500
 SOLE_VOTER_PEER_WAIT_MS: Final = 3500
 """The wait of a sole voter, which can bootstrap alone. It covers other members' longest retry interval."""
 
-_IF_FILES_ARE_MISSING: Final = (
-    "If a copy has replaced the server's directory, put the former directory back. To continue without the "
-    "missing writes, run `coord salvage`"
-)
-
 
 @dataclass(slots=True)
 class Recovered:
@@ -111,6 +102,8 @@ class Recovered:
     """What has happened to the disk, if the member has no vote and the reason is known."""
     has_lineage: bool = False
     """Whether an earlier run has saved the file `lineage`."""
+    unused_log: Path | None = None
+    """A second log, in dataDir."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +159,7 @@ def recover(
             at_stop.enter_context(directories.pin(coord_log_dir / LOG_DIR))
             directories.check()  # The loading may have taken long.
             metadata = _reconcile_metadata(stored, coord_dir, coord_log_dir)
-            at_stop.callback(mark_if_replaced, directories, metadata.starts, coord_dir, stored.journal)
+            at_stop.callback(mark_end_of_log, directories, metadata.starts, coord_dir, stored.journal)
             peer = _peer_from_disk(stored, metadata)
             _log_recovery(stored.machine.zxid, stored.journal.last_zxid, peer.epochs.accepted)
             disk = ThreadedDisk(
@@ -193,6 +186,7 @@ def recover(
                 saved_membership=stored.members,
                 why_recovering=why_recovering(coord_dir, metadata.epochs, is_empty=stored.is_empty),
                 has_lineage=bool(metadata.lineage.ends),
+                unused_log=find_unused_log(coord_dir, coord_log_dir),
             )
 
 
@@ -342,7 +336,9 @@ def _open_log(
     except StorageDamaged as damage:
         if not others_vote():
             if isinstance(damage, FilesMissing):
-                raise FilesMissing(damage.file, 0, f"{damage.reason}. {_IF_FILES_ARE_MISSING}") from None
+                raise FilesMissing(
+                    damage.file, 0, f"{damage.reason}. {_advice_for_missing_files(config)}"
+                ) from None
             raise
         repair_disk(coord_dir, coord_log_dir / LOG_DIR, machine, damage)
         contents = _read_log(coord_dir, coord_log_dir / LOG_DIR, machine)
@@ -365,6 +361,26 @@ def _open_log(
         journal.close()
         raise
     return journal, history, saved
+
+
+def _advice_for_missing_files(config: Config) -> str:
+    return (
+        "If this is an incomplete copy, copy it again. If a copy has replaced the server's directory, put "
+        f"the former directory back. To continue without the missing writes, run {_how_to_salvage(config)}"
+    )
+
+
+def _how_to_salvage(config: Config) -> str:
+    assert config.data_dir is not None
+    if config.members_file is None:  # The server has no zoo.cfg, as with `local:`.
+        directories = {"dataDir": config.data_dir, "dataLogDir": config.data_log_dir}
+        lines = [f"{key}={path.absolute().as_posix()}" for key, path in directories.items() if path]
+        write = shlex.join(["printf", r"%s\n", *lines])
+        return f"`{write} > salvage.cfg && coord salvage salvage.cfg`"
+    zoo_cfg = config.members_file.with_suffix("")
+    if config.members_file.suffix == ".members" and zoo_cfg.is_file():
+        return f"`{shlex.join(['coord', 'salvage', str(zoo_cfg)])}`"
+    return "`coord salvage` with the server's zoo.cfg, if it has one"
 
 
 def _read_log(coord_dir: Path, directory: Path, machine: Machine) -> tuple[Log, list[Batch], Epochs | None]:

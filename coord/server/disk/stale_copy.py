@@ -1,13 +1,15 @@
-"""Lets the next start know whether a copy that has replaced a running server's directory lacks writes.
+"""Lets the next start know whether a copy of a server's directory lacks writes.
 
-Such a copy is consistent in itself, and a service manager restarts the server on it within seconds. Only the
-stopping server knows where the log ends, so it records that zxid as the copy's *extent*. The next start then
-treats a stale copy like any disk that has lost files (docs/design/storage.md, "Replaced directories").
+A copy that has replaced a running server's directory is consistent in itself, and a service manager restarts
+the server on it within seconds. A copy that ends within the newest segment looks like a torn write. Only the
+stopping server knows where the log ends, so it records that zxid as the *extent*. The next start then treats
+such a copy like any disk that has lost files (docs/design/storage.md, "Replaced directories").
 """
 
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from pathlib import Path
 from threading import Event
 from typing import Final
@@ -26,15 +28,19 @@ MARK_SECONDS: Final = 1.0
 """How long a stopping server waits for the check and the mark, because the disk may hang."""
 
 
-def mark_if_replaced(pinned: PinnedDirectories, starts: StartTracker, coord_dir: Path, journal: Log) -> None:
-    """If a directory was replaced, record the end of `journal` in `coord_dir`. Call this after the last
-    write, but before closing the log, which blocks if the former disk hangs. A failure is only logged, so
-    that it does not hide the reason for the stop."""
+def mark_end_of_log(pinned: PinnedDirectories, starts: StartTracker, coord_dir: Path, journal: Log) -> None:
+    """Record the end of `journal` in `coord_dir`, even if a copy has replaced a directory. Call this after
+    the last write, but before closing the log, which blocks if the former disk hangs. No failure is raised,
+    because it would hide the reason for the stop."""
     done = Event()
 
     def mark() -> None:
         try:
-            if _is_replaced(pinned) and _is_from_this_run(coord_dir, starts):
+            if not _is_replaced(pinned):
+                with suppress(StorageDamaged, StorageFailed):  # The extent may lag, as after a crash.
+                    if _is_from_this_run(coord_dir, starts):
+                        metadata_files.advance_extent(coord_dir, journal.durable_zxid)
+            elif _is_from_this_run(coord_dir, starts):
                 metadata_files.overwrite_extent(coord_dir, journal.written_zxid)
         except (StorageDamaged, StorageFailed) as error:
             _warn(str(error))

@@ -65,6 +65,19 @@ def read_log(path: Path, start: int = 0) -> Iterator[tuple[int, LogEntry]]:
             offset += _PREFIX.size + length + len(_END)
 
 
+def find_incomplete_write(path: Path) -> int | None:
+    """Return the offset of the incomplete entry in which the file ends, or None if there is none. Raises
+    `StorageDamaged` or `StorageFailed`."""
+    end = _FILE_HEADER_BYTES
+    for offset, entry in read_log(path):
+        end = offset + _PREFIX.size + _HEADER.size + len(entry.body) + len(_END)
+    with wrap_read_errors(path), path.open("rb") as file:
+        file.seek(end)
+        begin = file.read(_PREFIX.size)
+    is_cut = 0 < len(begin) < _PREFIX.size  # An entry begins with zeros, like the preallocated space.
+    return end if is_cut or any(begin) else None
+
+
 def _read_large(file: BinaryIO, length: int) -> bytes:
     """Read in pieces, because a corrupt length may exceed the available memory."""
     parts = []

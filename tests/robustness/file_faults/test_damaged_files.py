@@ -1,7 +1,7 @@
 """Each file of a stopped server's disk is deleted, truncated or corrupted in turn.
 
-Every offline command must then give all acknowledged data or report the loss, unless a starting server cannot
-detect it either. The command that such a report names must work.
+A server and every offline command must then give all acknowledged data or report the loss. The command that
+such a report names must work.
 """
 
 from __future__ import annotations
@@ -99,8 +99,9 @@ def serve(host: Host) -> Znodes | None:
 def check_commands(host: Host, acknowledged: Znodes, capsys: pytest.CaptureFixture[str]) -> Znodes | None:
     """Return what a server would serve."""
     served = serve(host)
+    assert served in (None, acknowledged)
     for command in (restore, inspect, salvage, migrate):
-        assert command(host) in (None, acknowledged, served), command.__name__
+        assert command(host) in (None, acknowledged), command.__name__
     capsys.readouterr()
     restored = restore(host)
     if restored is None:

@@ -18,7 +18,8 @@ import pytest
 
 from coord.config import Config, Member
 from coord.config.membership import Membership
-from coord.server.disk.disk_owner import LogVolumeMissing, WrongDisk
+from coord.server.disk.disk_owner import WrongDisk
+from coord.server.disk.log_volume import LogVolumeMissing
 from coord.server.disk.recovering_voter import INITIALIZE
 from coord.server.disk.recovery import recover
 from coord.server.disk.writer import WriteTask, write_task
@@ -155,15 +156,10 @@ def test_a_start_without_the_log_volume_changes_nothing(tmp_path: Path, members:
     assert not is_recovering(two_disks)
 
 
-def test_a_member_starts_after_a_log_volume_is_added_or_removed(tmp_path: Path) -> None:
-    """The operator has not moved the log, so the member catches up from the others."""
+def test_a_member_catches_up_if_its_log_volume_is_removed_with_the_log(tmp_path: Path) -> None:
     one_disk = config(tmp_path / "data")
-    two_disks = replace(one_disk, data_log_dir=tmp_path / "log")
-    write_history(tmp_path / "data" / "coord", *HISTORY)
-    assert not is_recovering(one_disk)
-    assert is_recovering(two_disks)
-    shutil.rmtree(tmp_path / "data" / "coord" / "log")
-    shutil.rmtree(tmp_path / "log")
+    with recover(replace(one_disk, data_log_dir=tmp_path / "log")):
+        become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
     assert is_recovering(one_disk)
 
 

@@ -1,4 +1,4 @@
-"""A stopping server tells the next start whether a copy that has replaced its directory lacks writes."""
+"""A stopping server tells the next start whether a copy of its directory lacks writes."""
 
 import errno
 import os
@@ -12,6 +12,7 @@ from coord.__main__ import main
 from coord.config import Config
 from coord.server.disk import stale_copy
 from coord.server.disk.recovery import recover
+from coord.server.disk.writer import WriteTask, write_task
 from coord.storage.damaged_log import FilesMissing
 from coord.storage.files import StorageFailed
 from coord.storage.metadata_files import load_extent
@@ -19,6 +20,7 @@ from coord.zab.interfaces import WriteBatch
 from tests.support.syncs import replace_syncs
 from tests.support.waiting import WAIT_SECONDS
 from tests.unit.operating.test_rollback import clock  # noqa: F401 (a fixture)
+from tests.unit.storage.crashes import Crashes
 from tests.unit.storage.test_scenarios import held, proposal, zxid, zxids
 
 WARNING = "the next start may not notice missing writes"
@@ -83,7 +85,7 @@ def stop_on_a_stale_copy(data, replaced=None, log_dir=None):
 def test_a_stale_copy_is_refused_until_the_former_directory_is_back(data, tmp_path, name):
     stop_on_a_stale_copy(data, tmp_path / name)
     for _ in range(2):
-        with pytest.raises(FilesMissing, match=r"put the former directory back.*`coord salvage`"):
+        with pytest.raises(FilesMissing, match=r"put the former directory back.*coord salvage"):
             held(data)
     put_back(tmp_path / name)
     assert held(data) == zxids(1, 1, 3)
@@ -150,13 +152,63 @@ def test_a_volume_that_is_mounted_late_stays_untouched(data, tmp_path, hides_own
     assert held(data) == [zxid(1, 1)]
 
 
-def test_an_ordinary_stop_does_not_write_the_extent(data, caplog):
+def cut_newest_segment(data):
+    newest = max(data.glob("coord/log/*"))
+    os.truncate(newest, len(newest.read_bytes().rstrip(b"\0")) * 2 // 3)
+
+
+def test_a_log_that_is_cut_after_a_clean_stop_is_refused(data, caplog):
+    with running(data) as (_, write):
+        assert all(map(write, range(1, 7)))
+    assert WARNING not in caplog.text
+    assert held(copy_of(data)) == zxids(1, 1, 6)
+    cut_newest_segment(data)
+    with pytest.raises(FilesMissing, match="copy it again"):
+        held(data)
+
+
+def test_a_copy_of_a_running_server_may_end_in_a_torn_write(data):
+    with running(data) as (_, write):
+        assert all(map(write, range(1, 7)))
+        copy = copy_of(data)
+    cut_newest_segment(copy)
+    assert 0 < len(held(copy)) < 6
+
+
+def test_a_stop_does_not_sync_the_extent(data, monkeypatch):
+    synced = []
     with running(data) as (_, write):
         assert write(1)
         assert write(2)
-        before = (data / "coord/extent").read_bytes()
-    assert (data / "coord/extent").read_bytes() == before
-    assert WARNING not in caplog.text
+        replace_syncs(monkeypatch, lambda fd: synced.append(os.fstat(fd).st_ino))
+    assert set(synced) == {max(data.glob("coord/log/*")).stat().st_ino}
+    assert load_extent(data / "coord") == zxid(1, 2)
+
+
+def test_a_read_only_extent_does_not_spoil_a_stop(data, monkeypatch, caplog):
+    open_file = os.open
+
+    def refuse_extent(path, flags, *arguments, **options):
+        if os.fspath(path).endswith("extent") and flags & os.O_WRONLY:
+            raise OSError(errno.EROFS, "Read-only file system")
+        return open_file(path, flags, *arguments, **options)
+
+    with monkeypatch.context() as patch, running(data) as (_, write):
+        assert write(1)
+        assert write(2)
+        patch.setattr(os, "open", refuse_extent)
+    assert caplog.text == ""
+    assert held(data) == zxids(1, 1, 2)
+
+
+def test_a_member_may_truncate_its_log_after_a_clean_stop_and_be_killed(data, tmp_path):
+    with running(data) as (_, write):
+        assert all(map(write, range(1, 5)))
+    with running(data) as (recovered, _), Crashes(data, tmp_path / "crashed") as crashes:
+        write_task(recovered.disk._log, data / "coord", WriteTask(WriteBatch(1, truncate=zxid(1, 2)), False))
+    assert crashes.images
+    for image in [*crashes.images, data]:
+        assert held(image)[:2] == zxids(1, 1, 2)
 
 
 @swaps_directories

@@ -1,0 +1,139 @@
+"""Checks that a server's log is where dataLogDir says, before the server writes anything.
+
+Without its log, an intact disk would count as damaged, and a member would lose its vote. The server never
+moves the log itself, because it cannot tell a new volume from one that is not mounted. The file `owner` tells
+both from a volume that has lost its log.
+"""
+
+from __future__ import annotations
+
+import logging
+import shlex
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+import trio
+
+from coord.config import Config
+from coord.internal.logs import fields
+from coord.server.disk.disk_owner import WrongDisk
+from coord.storage.files import StorageDamaged, StorageFailed, wrap_os_errors
+from coord.storage.metadata_files import COORD_DIR, LOG_DIR, STARTS, load_epochs
+from coord.storage.segments import segment_paths
+
+log = logging.getLogger("coord.storage")
+
+_POLL_SECONDS: Final = 1.0
+_ATTEMPTS_PER_MESSAGE: Final = 60
+
+
+class LogVolumeMissing(WrongDisk):
+    """dataLogDir lacks the log of the server whose data is in dataDir."""
+
+
+def require_log_volume(config: Config) -> None:
+    """Raise `LogVolumeMissing` if dataLogDir seems to be new or not mounted, and `WrongDisk` if it is swapped
+    with dataDir. This only reads, so call it before `lock_directories`, which creates files. Also raises
+    `StorageFailed`."""
+    if config.data_dir is None or config.log_dir is None:
+        return
+    coord_dir, coord_log_dir = config.data_dir / COORD_DIR, config.log_dir / COORD_DIR
+    with wrap_os_errors(coord_dir):
+        # A first start that is killed may leave `owner` in dataDir alone, but it has not saved `epochs` yet.
+        was_used = (coord_dir / "owner").exists() and (coord_dir / "epochs").exists()
+        has_own_log = (coord_dir / LOG_DIR).exists()
+    with wrap_os_errors(coord_log_dir):
+        has_log = (coord_log_dir / LOG_DIR).exists()
+        has_owner = (coord_log_dir / "owner").exists()
+        is_in_repair = (coord_log_dir / f"{LOG_DIR}.kept").exists()
+    if has_own_log and _has_later_epochs(coord_log_dir, than=coord_dir):
+        raise WrongDisk(
+            f"expected the log in {coord_log_dir} and the other files in {coord_dir}, but found the reverse: "
+            "swap the volumes, or the values of dataDir and dataLogDir"
+        )
+    if not was_used or has_log or is_in_repair:
+        return
+    if has_own_log:
+        raise LogVolumeMissing(
+            f"expected this server's log in {coord_log_dir}, but found a log only in {coord_dir}. If the "
+            "volume is not mounted, mount it. If you have just added dataLogDir, move the log: run "
+            f"`{_move_command(coord_dir, coord_log_dir)}` as the server's user"
+        )
+    if not has_owner:
+        create = shlex.join(["mkdir", "-p", str(coord_log_dir)])
+        copy = shlex.join(["cp", str(coord_dir / "owner"), str(coord_log_dir)])
+        raise LogVolumeMissing(
+            f"expected this server's log in {coord_log_dir}, but found none of its files: mount the volume, "
+            f"or correct dataLogDir. If the log is lost for good, run `{create} && {copy}` as the server's "
+            "user. A member then catches up from the others, and a sole voter needs `coord salvage`"
+        )
+
+
+def _has_later_epochs(directory: Path, *, than: Path) -> bool:
+    """A dataLogDir has no file `epochs`, or an outdated one if it was made from a copy of dataDir."""
+    try:
+        own = load_epochs(directory)
+        other = load_epochs(than)
+    except (StorageDamaged, StorageFailed):
+        return False  # The start deals with the file in dataDir, and does not need the other one.
+    return own is not None and (other is None or own.accepted > other.accepted)
+
+
+def _move_command(coord_dir: Path, coord_log_dir: Path) -> str:
+    """The log gets its name only when it is complete, because a waiting member starts at that moment."""
+    staging = coord_log_dir / "moving"
+    commands = [
+        ["mkdir", "-p", staging],
+        ["mv", coord_dir / LOG_DIR, staging],
+        ["mv", staging / LOG_DIR, coord_log_dir],
+        ["rmdir", staging],
+    ]
+    if (coord_log_dir / STARTS).exists():  # A file from an earlier use would look like a restored backup.
+        commands.insert(0, ["rm", "-f", coord_log_dir / STARTS])
+    return " && ".join(shlex.join(map(str, command)) for command in commands)
+
+
+def find_unused_log(coord_dir: Path, coord_log_dir: Path) -> Path | None:
+    """Return the log in dataDir if the server uses another one. Up to version 0.11.0, a member left it there
+    when dataLogDir was added."""
+    unused = coord_dir / LOG_DIR
+    with suppress(OSError):
+        if not unused.samefile(coord_log_dir / LOG_DIR) and segment_paths(unused):
+            return unused
+    return None
+
+
+def warn_of_unused_log(unused: Path) -> None:
+    """Call this only once the server serves. Until then, that log may be the only complete one."""
+    log.warning(
+        "dataDir has a log that this server does not use, because its log is in dataLogDir; move the unused "
+        "one away",
+        extra=fields(folder=unused),
+    )
+
+
+class LogVolumeWaiter:
+    def __init__(self) -> None:
+        self.reason = ""
+        """Why `wait` has not returned yet, or "" if it is not waiting."""
+
+    async def wait(self, config: Config) -> None:
+        """Return once `require_log_volume` succeeds. Raises `WrongDisk` if the directories are swapped."""
+        for attempt in count():
+            self.reason = _why_missing(config)
+            if not self.reason:
+                return
+            if attempt % _ATTEMPTS_PER_MESSAGE == 0:
+                log.error("waiting for the log volume", extra=fields(reason=self.reason))
+            await trio.sleep(_POLL_SECONDS)
+
+
+def _why_missing(config: Config) -> str:
+    try:
+        with suppress(StorageFailed):  # the start that follows reports it
+            require_log_volume(config)
+    except LogVolumeMissing as missing:
+        return str(missing)
+    return ""

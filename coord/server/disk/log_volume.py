@@ -8,6 +8,7 @@ both from a volume that has lost its log.
 from __future__ import annotations
 
 import logging
+import os
 import shlex
 from contextlib import suppress
 from itertools import count
@@ -39,6 +40,7 @@ def require_log_volume(config: Config) -> None:
     `StorageFailed`."""
     if config.data_dir is None or config.log_dir is None:
         return
+    require_not_swapped(config)
     coord_dir, coord_log_dir = config.data_dir / COORD_DIR, config.log_dir / COORD_DIR
     with wrap_os_errors(coord_dir):
         # A first start that is killed may leave `owner` in dataDir alone, but it has not saved `epochs` yet.
@@ -48,18 +50,14 @@ def require_log_volume(config: Config) -> None:
         has_log = (coord_log_dir / LOG_DIR).exists()
         has_owner = (coord_log_dir / "owner").exists()
         is_in_repair = (coord_log_dir / f"{LOG_DIR}.kept").exists()
-    if has_own_log and _has_later_epochs(coord_log_dir, than=coord_dir):
-        raise WrongDisk(
-            f"expected the log in {coord_log_dir} and the other files in {coord_dir}, but found the reverse: "
-            "swap the volumes, or the values of dataDir and dataLogDir"
-        )
     if not was_used or has_log or is_in_repair:
         return
     if has_own_log:
         raise LogVolumeMissing(
             f"expected this server's log in {coord_log_dir}, but found a log only in {coord_dir}. If the "
             "volume is not mounted, mount it. If you have just added dataLogDir, move the log: run "
-            f"`{_move_command(coord_dir, coord_log_dir)}` as the server's user"
+            f"`{_move_command(coord_dir, coord_log_dir)}` as the server's user. If the server has used that "
+            f"volume and it is lost for good, rename the outdated {coord_dir / LOG_DIR}, and start again"
         )
     if not has_owner:
         create = shlex.join(["mkdir", "-p", str(coord_log_dir)])
@@ -68,6 +66,18 @@ def require_log_volume(config: Config) -> None:
             f"expected this server's log in {coord_log_dir}, but found none of its files: mount the volume, "
             f"or correct dataLogDir. If the log is lost for good, run `{create} && {copy}` as the server's "
             "user. A member then catches up from the others, and a sole voter needs `coord salvage`"
+        )
+
+
+def require_not_swapped(config: Config) -> None:
+    """Raise `WrongDisk` if dataDir and dataLogDir are swapped. This only reads."""
+    if config.data_dir is None or config.data_log_dir is None:
+        return
+    coord_dir, coord_log_dir = config.data_dir / COORD_DIR, config.data_log_dir / COORD_DIR
+    if os.path.exists(coord_dir / LOG_DIR) and _has_later_epochs(coord_log_dir, than=coord_dir):
+        raise WrongDisk(
+            f"expected the log in {coord_log_dir} and the other files in {coord_dir}, but found the reverse: "
+            "swap the volumes, or the values of dataDir and dataLogDir"
         )
 
 

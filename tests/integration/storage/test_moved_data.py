@@ -117,6 +117,18 @@ def test_swapped_directories_are_refused(data, logs, tmp_path, began_as_copy):
     assert serve(data, logs) == 3
 
 
+@pytest.mark.slow
+def test_the_command_writes_nothing_to_swapped_directories(data, logs, tmp_path):
+    serve(data, logs)
+    zoo_cfg = tmp_path / "zoo.cfg"
+    zoo_cfg.write_text(f"dataDir={logs.as_posix()}\ndataLogDir={data.as_posix()}\nclientPort=0\n")
+    before = contents(tmp_path)
+    command = [sys.executable, "-m", "coord", "serve", str(zoo_cfg)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
+    assert (done.returncode, "swap the volumes" in done.stderr) == (1, True)
+    assert contents(tmp_path) == before
+
+
 @pytest.mark.parametrize("has_copy", [False, True])
 def test_a_server_warns_of_a_second_log(data, logs, caplog, has_copy):
     serve(data, writes=3)

@@ -175,6 +175,17 @@ def test_a_copy_of_a_running_server_may_end_in_a_torn_write(data):
     assert 0 < len(held(copy)) < 6
 
 
+def test_a_stop_does_not_change_a_backup_that_has_a_hard_link_to_the_extent(data):
+    with running(data) as (_, write):
+        assert write(1)
+        copy = copy_of(data)
+        (copy / "coord/extent").unlink()
+        os.link(data / "coord/extent", copy / "coord/extent")
+        assert write(2)
+    assert held(copy) == [zxid(1, 1)]
+    assert load_extent(data / "coord") == zxid(1, 2)
+
+
 def test_a_stop_does_not_sync_the_extent(data, monkeypatch):
     synced = []
     with running(data) as (_, write):

@@ -58,11 +58,21 @@ def test_a_member_without_a_vote_keeps_no_second_log(directory):
     assert names(directory) == ["log", "log.damaged"]
 
 
-def test_a_disk_that_fails_after_each_catch_up_does_not_fill_up(directory):
+@pytest.mark.parametrize("loses_first_segment", [False, True])
+def test_a_disk_that_fails_after_each_catch_up_does_not_fill_up(directory, loses_first_segment):
     (directory.parent / "log.damaged.mine").mkdir()
     for _ in range(8):
         damage(directory)
-        kept, _ = damaged_log.repair(directory, 0, has_voted=True)
-        assert kept.exists()
-    assert len(names(directory)) == 4
-    assert "log.damaged.mine" in names(directory)
+        if loses_first_segment:
+            min(directory.iterdir()).unlink()
+        damaged_log.repair(directory, 0, has_voted=True)
+    assert names(directory) == ["log", "log.damaged.6", "log.damaged.7", "log.damaged.8", "log.damaged.mine"]
+
+
+def test_directories_that_are_put_back_in_turn_do_not_displace_the_first_log(directory):
+    """Each dataDir has another snapshot, and says that the member has a vote."""
+    write_segments(directory, 5)
+    damage(directory)
+    for snapshot in [4, 2, 0, 4, 0, 2, 0]:
+        damaged_log.repair(directory, snapshot and EPOCH + snapshot, has_voted=True)
+    assert "log.damaged" in names(directory)

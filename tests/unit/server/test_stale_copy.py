@@ -183,7 +183,7 @@ def test_a_stop_does_not_change_a_backup_that_has_a_hard_link_to_the_extent(data
         os.link(data / "coord/extent", copy / "coord/extent")
         assert write(2)
     assert held(copy) == [zxid(1, 1)]
-    assert load_extent(data / "coord") == zxid(1, 2)
+    assert held(data) == zxids(1, 1, 2)
 
 
 def test_a_stop_does_not_sync_the_extent(data, monkeypatch):

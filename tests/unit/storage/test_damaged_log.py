@@ -35,10 +35,10 @@ def names(directory):
 
 
 def test_a_second_repair_keeps_both_logs(directory):
-    for expected in "log.damaged", "log.damaged.2":
+    for expected in "log.damaged", "log.damaged-repair-2":
         damage(directory)
         assert damaged_log.repair(directory, 0, has_voted=True)[0].name == expected
-    assert names(directory) == ["log", "log.damaged", "log.damaged.2"]
+    assert names(directory) == ["log", "log.damaged", "log.damaged-repair-2"]
 
 
 @pytest.mark.parametrize("has_voted", [False, True])
@@ -60,13 +60,14 @@ def test_a_member_without_a_vote_keeps_no_second_log(directory):
 
 @pytest.mark.parametrize("loses_first_segment", [False, True])
 def test_a_disk_that_fails_after_each_catch_up_does_not_fill_up(directory, loses_first_segment):
-    (directory.parent / "log.damaged.mine").mkdir()
+    (directory.parent / "log.damaged.2").mkdir()  # An operator has renamed this one.
     for _ in range(8):
         damage(directory)
         if loses_first_segment:
             min(directory.iterdir()).unlink()
         damaged_log.repair(directory, 0, has_voted=True)
-    assert names(directory) == ["log", "log.damaged.6", "log.damaged.7", "log.damaged.8", "log.damaged.mine"]
+    latest = [f"log.damaged-repair-{number}" for number in (6, 7, 8)]
+    assert names(directory) == ["log", *latest, "log.damaged.2"]
 
 
 def test_directories_that_are_put_back_in_turn_do_not_displace_the_first_log(directory):

@@ -314,7 +314,7 @@ async def test_a_failure_in_the_thread_stops_the_server(tmp_path: Path, log: Log
     shutil.rmtree(log.directory)
     disk.begin(work(1), roll=True)
     assert disk.finish() is None
-    assert awaited or woken.wait(WAIT_SECONDS)
+    assert (awaited and disk.needs_trio) or woken.wait(WAIT_SECONDS)  # A slow thread is not awaited.
     assert disk.take_completed() is None
     assert disk.needs_trio
     with time_limit("the disk fails"), pytest.raises(StorageFailed):

@@ -22,13 +22,13 @@ class CheckedChanges(PartyChanges):
         assert isinstance(self._watch, Watch)
         self._zk = zk
         self._path = path
-        self._names: list[str] = []
         self._is_prompted_by_check = False  # whether only a check can have caused the next read
         self._refusal = ReadRefusal(zk, path, logger)
         self.check = WatchCheck(zk, self._watch, path, is_listing=True)
 
     async def _read_view(self, watch: Watch) -> PartyView:
-        await self._read_names(watch)
+        if await self._must_list():
+            await self._read_names(watch)
         self._cache = {name: self._cache[name] for name in self._names if name in self._cache}
         await self._read_members(watch)
         self.check.keep_children([self._party._below + name for name in self._cache])
@@ -39,7 +39,9 @@ class CheckedChanges(PartyChanges):
         return PartyView(members)
 
     def _evict(self, event: WatchEvent | Resynced) -> None:
-        if not is_from_check(event):
+        if is_from_check(event):
+            self._listed = None
+        else:
             self._is_prompted_by_check = False
             super()._evict(event)
 
@@ -53,9 +55,9 @@ class CheckedChanges(PartyChanges):
             self.check.record(self._path, error)
             return
         self._refusal.clear()
-        names, stat = listing or ([], None)
+        names, self._listed = listing or ([], None)
         self._names = sorted(names)
-        self.check.record(self._path, stat)
+        self.check.record(self._path, self._listed)
 
     async def _read_members(self, watch: Watch) -> None:
         """Read the members that are not in the cache, and those that a check has found to be outdated."""

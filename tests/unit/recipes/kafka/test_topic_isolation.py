@@ -413,3 +413,17 @@ async def test_an_oversized_topic_is_refused_before_it_is_built(zk, partitions):
         finally:
             tracemalloc.stop()
     assert peak < 30_000_000
+
+
+@pytest.mark.parametrize("is_marked", [False, True])
+async def test_a_watcher_warns_of_a_lost_state_unless_its_topic_is_being_deleted(zk, caplog, is_marked):
+    """Kafka's controller deletes a topic znode by znode."""
+    async with broker(zk, 1), broker(zk, 2), controlled(zk) as topics:
+        await create_led(topics)
+    async with Topics(zk).watch() as views:
+        await views.receive()
+        if is_marked:
+            await zk.create("/admin/delete_topics/orders", make_parents=True)
+        await zk.delete(state_path(*ORDERS))
+        assert list((await views.receive()).damaged_states) == [ORDERS]
+    assert ("has a damaged znode" in caplog.text) is not is_marked

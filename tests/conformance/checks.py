@@ -590,6 +590,7 @@ def an_attempt_fails_at_once_and_minus_one_waits(scene):
                 general.assert_nothing_is_left(scene)
         with _case(f"{call.name} with a timeout of -1"):
             waiter = scene.start_waiting("make_call", call=call, args=(), keywords={"timeout": -1})
+            scene.wait(partial(_has_arrived, scene, call), "the subject's arrival")
             scene.advance(TIMEOUT_SECONDS)
             assert (waiter.done, waiter.entries) == (False, []), waiter
             scene.stop(*rivals)
@@ -616,6 +617,13 @@ def acquire_false_is_only_for_threads(scene):
         actor = _start_call(scene, call, (False,), {})
         assert "use `wait=False`" in str(_error_of(scene, actor))
         _assert_rejected(scene, actor)
+
+
+def _has_arrived(scene, call):
+    if call.arrival_znode is None:
+        return True
+    stat = scene.znodes().get(f"{scene.path}/{call.arrival_znode}")
+    return stat is not None and stat.version > 0
 
 
 def _is_exclusive(call):

@@ -49,6 +49,8 @@ class WaitingCall:
     """Whether the call itself asks the server. If not, it waits for a change of local state."""
     checks_session: bool = True
     """Whether the call gets a grant, for which the client must confirm that its session is alive."""
+    arrival_znode: str | None = None
+    """The znode below the recipe's path that the call changes, if `target` sends requests before it."""
 
     @property
     def method(self):
@@ -121,6 +123,7 @@ WAITING_CALLS = [
         "BarrierMember.wait",
         adapters.CyclicBarrierWait,
         target=lambda own: own.member_after_the_peer(),
+        arrival_znode="cyclic-barrier/waits",
         options=("timeout",),
         acquires=False,
         checks_session=False,

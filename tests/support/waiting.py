@@ -19,11 +19,15 @@ import inspect
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from math import inf
 from typing import Any, Final
 
 import trio
+from trio.testing import MockClock
 
 WAIT_SECONDS: Final = 120.0
+VIRTUAL_WAIT_CPU_SECONDS: Final = 20.0
+"""The default limit of `until` in virtual time. It is CPU time, so a busy machine does not use it up."""
 POLL_SECONDS: Final = 0.01
 
 Description = str | Callable[[], str]
@@ -61,6 +65,9 @@ async def until(
     because a virtual clock would reach it while a thread or a process is still working."""
     sleep = trio.sleep if trio.lowlevel.in_trio_task() else asyncio.sleep
     deadline = time.monotonic() + timeout
+    is_virtual = sleep is trio.sleep and isinstance(trio.lowlevel.current_clock(), MockClock)
+    cpu_seconds = VIRTUAL_WAIT_CPU_SECONDS if is_virtual and timeout == WAIT_SECONDS else inf
+    cpu_deadline = time.thread_time() + cpu_seconds
     while True:
         result = condition()
         if inspect.isawaitable(result):
@@ -69,6 +76,8 @@ async def until(
             return result
         if time.monotonic() > deadline:
             raise _timed_out(what or _source(condition), timeout)
+        if time.thread_time() > cpu_deadline:
+            raise _timed_out(what or _source(condition), cpu_seconds)
         await sleep(interval)
 
 

@@ -202,6 +202,17 @@ def test_rules_apply_to_whole_packages(name: str, target: str, allowed: bool) ->
     assert may_import(name, target) is allowed
 
 
+def test_the_kafka_packages_do_not_import_each_other() -> None:
+    packages = {f"coord.recipes.kafka.{name}" for name in ("admin", "broker_side", "controller_side")}
+    for package in packages:
+        modules = [Module(path) for path in ROOT.joinpath(*package.split(".")).glob("*.py")]
+        others = tuple(packages - {package})
+        assert modules
+        assert [
+            (each.name, name) for each in modules for name in each.imports() if name.startswith(others)
+        ] == []
+
+
 def test_only_public_names_are_imported_from_coord() -> None:
     """The type checker accepts any name, because `coord` has a `__getattr__`."""
     offenders = [

@@ -12,7 +12,7 @@ from functools import partial
 from itertools import chain, tee
 from typing import Final, NamedTuple
 
-from coord.recipes.kafka.leader_balance import LeaderBalance
+from coord.recipes.kafka.admin.leader_balance import LeaderBalance
 from coord.recipes.kafka.records import Replicas, TopicPartition
 
 _GOLDEN_RATIO: Final = (1 + 5**0.5) / 2

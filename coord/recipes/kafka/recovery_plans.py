@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from coord.recipes.errors import WrongCluster
-from coord.recipes.kafka.inventories import NO_EPOCH, Inventory, InventoryReplica
+from coord.recipes.kafka.admin.inventories import NO_EPOCH, Inventory, InventoryReplica
 from coord.recipes.kafka.records import PartitionState, Replicas, TopicPartition, TopicRecord
 from coord.recipes.kafka.reports import name_brokers, topics_command
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from coord.recipes.kafka.replica_progress import ReplicaProgress
+from coord.recipes.kafka.broker_side.replica_progress import ReplicaProgress
 from demos.replicated_log import Log, Record
 from tests.unit.recipes.kafka.test_replica_progress import maximal_isr
 

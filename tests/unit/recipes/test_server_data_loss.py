@@ -8,6 +8,7 @@ import trio
 import coord
 from coord import Loss, SessionState
 from coord.console.znodes import ChildListCache
+from coord.recipes.kafka.broker_side.topic_records import TopicRecords
 from coord.recipes.kafka.records import (
     PartitionState,
     TopicRecord,
@@ -16,7 +17,6 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
-from coord.recipes.kafka.topic_records import TopicRecords
 from coord.recipes.party.layout import Member, PartyView
 from coord.testing import embedded_server
 from recipes import Cache, Election, GrantLost, Lock, Party, ReadWriteLock, Semaphore, Topics

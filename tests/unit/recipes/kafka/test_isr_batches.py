@@ -12,7 +12,7 @@ import trio
 import coord
 from coord import ACL, OPEN_ACL, Id, Perms
 from coord.internal.tasks import gather
-from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter
+from coord.recipes.kafka.broker_side.isr_changes import IsrChange, IsrWriter
 from coord.recipes.kafka.records import (
     ISR_CHANGES,
     TOPICS,

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import coord
-from coord.recipes.kafka.inventories import InventoryReplica, parse_inventory
+from coord.recipes.kafka.admin.inventories import InventoryReplica, parse_inventory
 from coord.recipes.kafka.recovery_plans import Metadata, plan_recovery
 from coord.recipes.kafka.removals import ReplicaRemoval, encode_removal
 from coord.testing import embedded_server

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from coord.recipes.kafka.replica_progress import ReplicaProgress
+from coord.recipes.kafka.broker_side.replica_progress import ReplicaProgress
 
 LEADER_EPOCH = 7
 TOKEN = 100

@@ -23,9 +23,9 @@ import trio
 
 from coord import Node, RequestTooLarge, Stat
 from coord.recipes.kafka import batches
+from coord.recipes.kafka.controller_side.partition_leaders import LeaderElector
 from coord.recipes.kafka.controller_term import Term
 from coord.recipes.kafka.damage import decode_or_reason
-from coord.recipes.kafka.partition_leaders import LeaderElector
 from coord.recipes.kafka.partition_rules import (
     begin_reassignment,
     end_reassignment,

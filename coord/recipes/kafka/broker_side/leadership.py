@@ -29,10 +29,10 @@ from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.timeouts import LongWait
 from coord.recipes.errors import LeadershipLost, NotLeader
 from coord.recipes.kafka.batches import split
+from coord.recipes.kafka.broker_side.isr_changes import IsrWriter
+from coord.recipes.kafka.broker_side.isr_queue import IsrQueue
 from coord.recipes.kafka.cluster_id import ClusterIdentity
 from coord.recipes.kafka.follower_tracker import BrokerWatch
-from coord.recipes.kafka.isr_changes import IsrWriter
-from coord.recipes.kafka.isr_queue import IsrQueue
 from coord.recipes.kafka.partition_grant import GuardedBroker, PartitionGrant
 from coord.recipes.kafka.records import Replicas, TopicPartition, broker_path
 from coord.recipes.kafka.topic_cache import StoredState, TopicCache, watch_topics

@@ -16,10 +16,11 @@ from coord.internal.thread_group import computations
 from coord.internal.values import Duration
 from coord.recipes.base.timeouts import WaitLimit
 from coord.recipes.errors import BadRecord
-from coord.recipes.kafka import move_plans, unclean_election, views
-from coord.recipes.kafka.inspection import Inspector, targets_of
+from coord.recipes.kafka import move_plans, views
+from coord.recipes.kafka.admin import unclean_election
+from coord.recipes.kafka.admin.inspection import Inspector, targets_of
+from coord.recipes.kafka.admin.plan_execution import PlanExecution
 from coord.recipes.kafka.move_plans import Move
-from coord.recipes.kafka.plan_execution import PlanExecution
 from coord.recipes.kafka.records import (
     PartitionState,
     Replicas,

@@ -23,6 +23,7 @@ from coord import BadVersion, Client, NoAuth, Node, NoNode, Stat
 from coord.client.compound_operations import read_or_watch
 from coord.internal.retry import Retry
 from coord.recipes.errors import BadRecord, GrantLost, NotLeader
+from coord.recipes.kafka.broker_side.topic_records import TopicRecords
 from coord.recipes.kafka.damage import Reading, read_znodes
 from coord.recipes.kafka.disks import read_replacements
 from coord.recipes.kafka.partition_rules import (
@@ -44,7 +45,6 @@ from coord.recipes.kafka.records import (
     state_path,
 )
 from coord.recipes.kafka.topic_cache import StoredState
-from coord.recipes.kafka.topic_records import TopicRecords
 from coord.recipes.kafka.views import Registrations, read_registrations
 
 logger = logging.getLogger("recipes")

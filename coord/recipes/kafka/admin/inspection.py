@@ -18,9 +18,10 @@ from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import views
+from coord.recipes.kafka.admin.diagnoses import Diagnosis, dead_isrs, read_diagnoses
+from coord.recipes.kafka.admin.unclean_election import decode_old_state
 from coord.recipes.kafka.batches import READ_BATCH, split
 from coord.recipes.kafka.damage import read_znodes
-from coord.recipes.kafka.diagnoses import Diagnosis, dead_isrs, read_diagnoses
 from coord.recipes.kafka.disks import read_replaced_records, read_start_of_moves
 from coord.recipes.kafka.partition_rules import (
     last_in_sync,
@@ -57,7 +58,6 @@ from coord.recipes.kafka.reports import (
     report_partition,
 )
 from coord.recipes.kafka.topic_views import read_view, read_view_and_states
-from coord.recipes.kafka.unclean_election import decode_old_state
 
 _NO_CONTROLLER: Final = "there is no controller"
 

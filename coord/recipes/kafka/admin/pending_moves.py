@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from coord import Watch, WatchEvent
-from coord.recipes.kafka.inspection import Inspector
+from coord.recipes.kafka.admin.inspection import Inspector
 from coord.recipes.kafka.records import PartitionState, Replicas, TopicPartition
 
 Targets = Mapping[TopicPartition, Replicas]

@@ -15,8 +15,8 @@ from coord import Client, NoAuth, Node, NoNode, Stat
 from coord.client.compound_operations import get_many, read_or_watch
 from coord.internal.retry import Retry
 from coord.recipes.kafka import batches
+from coord.recipes.kafka.controller_side.partition_leaders import LeaderElector
 from coord.recipes.kafka.controller_term import Term
-from coord.recipes.kafka.partition_leaders import LeaderElector
 from coord.recipes.kafka.records import (
     ISR_CHANGES,
     PREFERRED_ELECTION,

@@ -27,8 +27,8 @@ from coord.internal.retry import Retry
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import batches
+from coord.recipes.kafka.controller_side.decision_log import Decision, log_decisions, log_offline
 from coord.recipes.kafka.controller_term import Term
-from coord.recipes.kafka.decision_log import Decision, log_decisions, log_offline
 from coord.recipes.kafka.disks import read_disk_zxids, read_move_request_czxid, read_replacements
 from coord.recipes.kafka.partition_rules import (
     ClusterState,

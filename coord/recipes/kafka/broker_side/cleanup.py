@@ -20,7 +20,7 @@ from coord.client.compound_operations import read_or_watch
 from coord.client.observer import expecting
 from coord.internal.retry import Retry
 from coord.recipes.errors import BadRecord
-from coord.recipes.kafka.leadership import Registration
+from coord.recipes.kafka.broker_side.leadership import Registration
 from coord.recipes.kafka.records import (
     TopicPartition,
     TopicRecord,

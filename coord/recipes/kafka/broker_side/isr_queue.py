@@ -20,7 +20,7 @@ from coord import BadVersion, RequestTooLarge
 from coord.internal.retry import Retry
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.batches import COMPLETE_SINCE_BYTES, DEPARTURE_BYTES, BatchLimit, first_batch
-from coord.recipes.kafka.isr_changes import IsrChange, IsrWriter, LeaderGrant, PendingChange
+from coord.recipes.kafka.broker_side.isr_changes import IsrChange, IsrWriter, LeaderGrant, PendingChange
 from coord.recipes.kafka.records import PartitionState, TopicPartition
 from coord.recipes.kafka.refusals import REFUSALS
 

@@ -13,9 +13,9 @@ from itertools import islice
 from coord import Client, NodeExists, NoNode, RequestTooLarge, Watch
 from coord.internal.retry import Retry
 from coord.recipes.base.timeouts import LongWait, WaitLimit
-from coord.recipes.kafka.inspection import Inspector, targets_of
+from coord.recipes.kafka.admin.inspection import Inspector, targets_of
+from coord.recipes.kafka.admin.pending_moves import PendingMoves, Targets, blocked_moves, copying_moves
 from coord.recipes.kafka.move_plans import Move
-from coord.recipes.kafka.pending_moves import PendingMoves, Targets, blocked_moves, copying_moves
 from coord.recipes.kafka.records import TopicPartition
 from coord.recipes.kafka.reports import name_brokers
 

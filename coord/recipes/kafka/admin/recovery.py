@@ -17,14 +17,14 @@ from coord.client.compound_operations import get_many, read_or_watch
 from coord.internal.retry import Retry
 from coord.internal.thread_group import computations
 from coord.recipes.kafka import batches, records, views
+from coord.recipes.kafka.admin.inventories import NO_EPOCH, Inventory, parse_inventory
+from coord.recipes.kafka.admin.size_limits import check_size, topic_too_large
 from coord.recipes.kafka.cluster_id import read_cluster_id, write_cluster_id
 from coord.recipes.kafka.damage import decode_or_reason, read_znodes
 from coord.recipes.kafka.disks import list_disks
-from coord.recipes.kafka.inventories import NO_EPOCH, Inventory, parse_inventory
 from coord.recipes.kafka.records import TopicPartition
 from coord.recipes.kafka.recovery_plans import Metadata, RecoveryPlan, plan_recovery
 from coord.recipes.kafka.removals import decode_removal
-from coord.recipes.kafka.size_limits import check_size, topic_too_large
 
 T = TypeVar("T")
 

@@ -1,6 +1,6 @@
 """Remembers for each client which children of a semaphore are ephemeral, and therefore permits.
 
-`with_semaphore` creates an object for each call, so a record in that object would not save any request.
+`with_semaphore` creates an object for each call, so the record in that object saves it no request.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ PATHS_MAX: Final = 100
 _known_permits: Final = WeakKeyDictionary[Client, dict[str, frozenset[str]]]()
 
 
-async def count_permits(zk: Client, parent: str, names: list[str]) -> int:
-    """Return how many of the `names` below `parent` are not persistent. Only new names are checked."""
+async def find_permits(zk: Client, parent: str, names: list[str], known: frozenset[str]) -> frozenset[str]:
+    """Return the `names` below `parent` that are not persistent. A name is not checked if the caller has
+    `known` it to be a permit, or if the client has."""
     by_parent = _known_permits.setdefault(zk, {})
-    known = by_parent.get(parent, frozenset())
+    known |= by_parent.get(parent, frozenset())
     new = [name for name in names if name not in known]
-    persistent = await filter_persistent(zk, parent, new)
-    # Only a permit's name is never reused. Another name may return as that of a persistent znode.
-    found = [name for name in new if name not in persistent and is_named_like_permit(name)]
+    permits = frozenset(names) - await filter_persistent(zk, parent, new)
     by_parent.pop(parent, None)
-    by_parent[parent] = known.intersection(names).union(found)
+    # Only a permit's name is never reused. Another name may return as that of a persistent znode.
+    by_parent[parent] = frozenset(filter(is_named_like_permit, permits))
     if len(by_parent) > PATHS_MAX:
         del by_parent[next(iter(by_parent))]
-    return len(names) - len(persistent)
+    return permits

@@ -50,3 +50,14 @@ async def test_a_name_that_returns_as_a_persistent_child_is_no_permit(zk):
     await zk.delete("/a/note")
     await zk.create("/a/note")
     assert await attempt(zk, "/a")
+
+
+async def test_an_object_remembers_what_its_client_has_forgotten(hosts, zk, monkeypatch):
+    monkeypatch.setattr(known_permits, "PATHS_MAX", 0)
+    async with Semaphore(zk, "/a", 1), open_proxy(hosts) as proxy, coord.connect(proxy.hosts) as own:
+        semaphore = Semaphore(own, "/a", 1)
+        for _ in range(3):
+            with pytest.raises(trio.WouldBlock):
+                async with semaphore.acquire(wait=False):
+                    pass
+        assert proxy.requests.count(Op.EXISTS) == 1

@@ -68,3 +68,23 @@ async def test_a_view_is_current_after_changes_between_two_listings(hosts, zk, f
         await until_current(views, zk)
         await zk.set(broker_path(4), record(4, "rack"))
         assert (await until_current(views, zk)).changed == {4}
+
+
+async def test_a_view_has_the_changes_that_precede_its_listing(hosts, zk, nursery):
+    async def bounce_during_the_listing():
+        await is_listing.wait()
+        await zk.delete(broker_path(1))
+        await register(zk, 1)
+        await register(zk, 3)
+        proxy.let_pass()
+
+    await register(zk, 1)
+    async with watching(hosts) as (proxy, _, views):
+        await views.receive()
+        is_listing = proxy.hold(Op.GET_CHILDREN)
+        nursery.start_soon(bounce_during_the_listing)
+        await register(zk, 2)
+        view = await views.receive()
+        assert (view.added, view.bounced) == ({2, 3}, {1})
+        await register(zk, 4)
+        await until_current(views, zk)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import pytest
 import trio
@@ -20,6 +21,8 @@ from coord.recipes.kafka.controller_term import campaign
 from coord.recipes.kafka.records import encode_controller
 from coord.wire.records import Op
 from recipes import BrokerRegistry, ControllerMoved, Term
+from tests.support.forwarding import HOST, listen
+from tests.support.latency import forward_with_delay
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit, until
 from tests.unit.recipes.faults import cancel_everywhere, open_world
@@ -308,3 +311,25 @@ async def run_until(
         nursery.start_soon(BrokerRegistry(candidate).run_controller, 1, control)
         await until(lambda: len(proxy.requests) >= requests, interval=0)
         nursery.cancel_scope.cancel()
+
+
+async def test_the_function_is_not_called_in_a_term_that_no_server_has_confirmed(
+    hosts, zk, nursery, autojump_clock
+):
+    """The reply to the election arrives after the lease, and no later reply is quicker."""
+
+    async def relay(near):
+        open_far = partial(trio.open_tcp_stream, HOST, int(hosts.rpartition(":")[2]))
+        await forward_with_delay(near, open_far, lambda: 0, lambda: delay)
+
+    async def control(term):
+        terms.append(term)
+
+    delay = 0
+    terms = []
+    async with coord.connect(f"{HOST}:{await listen(nursery, relay)}", timeout=10, connect_timeout=20) as own:
+        delay = 9
+        with trio.move_on_after(80):
+            await BrokerRegistry(own).run_controller(1, control)
+    assert int((await zk.get("/controller_epoch"))[0]) > 0
+    assert terms == []

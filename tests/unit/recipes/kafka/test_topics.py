@@ -519,3 +519,16 @@ async def test_unreadable_records_are_left_out(zk: Client) -> None:
     assert await topics.states([ORDERS]) == {ORDERS: (None, 1)}
     async with topics.watch() as views:
         assert (await anext(views)).states == {}
+
+
+@pytest.mark.parametrize("change", ["create", "extend"])
+async def test_the_watch_of_the_records_fires_for_a_new_or_changed_topic(zk, change):
+    topics = Topics(zk)
+    await topics.create("orders", {0: [1]})
+    with zk.watch() as watch:
+        await topics.records(watch)
+        if change == "create":
+            await topics.create("audit", {0: [1]})
+        else:
+            await topics.add_partitions("orders", {1: [1]})
+        assert watch.ready

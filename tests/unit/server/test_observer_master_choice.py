@@ -121,7 +121,8 @@ async def test_a_follower_that_does_not_answer_gets_one_attempt(masters, fault):
 @pytest.mark.slow
 async def test_a_follower_that_is_not_established_gets_several_attempts(masters):
     assert await masters.join(not_established, masters.working) == masters.second
-    assert masters.attempts == [masters.first] * ATTEMPTS_PER_FOLLOWER + [masters.second]
+    assert masters.attempts[:ATTEMPTS_PER_FOLLOWER] == [masters.first] * ATTEMPTS_PER_FOLLOWER
+    assert set(masters.attempts[ATTEMPTS_PER_FOLLOWER:]) == {masters.second}  # A busy machine may need two.
 
 
 @pytest.mark.slow

@@ -24,7 +24,6 @@ from coord.__main__ import PROGRAMS
 from coord.cli.command_line import (
     CONTEXT_SETTINGS,
     SectionedGroup,
-    TargetOption,
     as_bytes,
     cli,
     explaining_unknown_options,
@@ -33,7 +32,13 @@ from coord.cli.command_line import (
 )
 from coord.cli.job import Job, Needs
 from coord.cli.shell.session import Auth, ShellSession, ShellWatches, WatchKind
-from coord.cli.znodes.multi import OPERATIONS, TransactionFailed, not_allowed_message, run_transaction
+from coord.cli.znodes.multi import (
+    OPERATIONS,
+    TransactionFailed,
+    not_allowed_message,
+    operations_file_option,
+    run_transaction,
+)
 from coord.cli.znodes.multi import multi as multi_command
 from coord.tools.command_io import STANDARD_INPUT, Output
 from coord.tools.results import Message
@@ -369,14 +374,7 @@ COMMANDS.add_command(_hidden_alias(quit_shell), "exit")
 
 
 @COMMANDS.command("multi")
-@click.option(
-    "-f",
-    "--file",
-    cls=TargetOption,
-    advice="put all operations in one file",
-    metavar="FILE",
-    help="Read the operations from this file.",
-)
+@operations_file_option(help="Read the operations from this file.")
 @click.argument("operations", nargs=-1)
 def multi(operations: tuple[str, ...], file: str | None) -> Job:
     """Run several operations in one transaction.

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import click
@@ -186,15 +187,13 @@ OPERATIONS = click.Group(
 )
 
 
-@cli.command()
-@click.option(
-    "-f",
-    "--file",
-    cls=TargetOption,
-    advice="put all operations in one file",
-    metavar="FILE",
-    help="Read the operations from this file (- for standard input).",
+operations_file_option = partial(
+    click.option, "-f", "--file", cls=TargetOption, advice="put all operations in one file", metavar="FILE"
 )
+
+
+@cli.command()
+@operations_file_option(help="Read the operations from this file (- for standard input).")
 @click.argument("operations", nargs=-1)
 def multi(operations: tuple[str, ...], file: str | None) -> Job:
     """Run several operations in one transaction.

@@ -68,7 +68,7 @@ class Outage:
 
     @property
     def addresses(self) -> list[Address]:
-        """The confirmed addresses that the previous round has tried."""
+        """The confirmed addresses that the previous round has tried, without the unresolved names."""
         return [address for address in self._last_round if address.is_confirmed and address.ip]
 
     def record_disconnection(self, now: float) -> None:

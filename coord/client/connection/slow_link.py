@@ -26,6 +26,8 @@ expires a session somewhat later, and the next attempt would renew it."""
 
 
 class SlowLink:
+    """Decides when a connection attempt gets the long wait, and ends that wait if a server is quick."""
+
     def __init__(
         self, lease: SessionLease, outage: Outage, addresses: HostProvider, open_stream: OpenStream
     ) -> None:

@@ -141,7 +141,7 @@ class SessionLease:
 
     def acknowledge_handshake(self, sent_at: float) -> None:
         """Record the reply to a connect request that was sent at `sent_at`."""
-        self.slow_round_trip = self.received_at - sent_at
+        self.slow_round_trip = self.received_at - sent_at  # `acknowledge` clears it if it is short
         self.acknowledge(sent_at)
 
     def acknowledge(self, sent_at: float) -> None:

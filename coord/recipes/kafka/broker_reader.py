@@ -33,7 +33,7 @@ class BrokerReader:
         return {broker: self._known[path] for path, broker in id_of.items() if path in self._known}
 
     async def _take_events(self, watch: Watch) -> None:
-        """A registration may have changed while the brokers were listed. Its event precedes the reply."""
+        """Forget the registrations that have changed during the listing. Their events precede its reply."""
         if not watch.ready:
             return
         while watch.ready:

@@ -13,12 +13,7 @@ from coord import Client, CoordError, GetData, NoAuth, Node, NodeExists, NoNode,
 from coord.client.compound_operations import read_many
 from coord.client.observer import expecting
 from coord.recipes.errors import BadRecord
-from coord.recipes.kafka.records import (
-    TopicPartition,
-    partition_path,
-    partitions_path,
-    topic_path,
-)
+from coord.recipes.kafka.records import TopicPartition, partition_path, partitions_path, topic_path
 
 T = TypeVar("T")
 

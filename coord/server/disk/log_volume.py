@@ -82,7 +82,8 @@ def require_not_swapped(config: Config) -> None:
 
 
 def _has_later_epochs(directory: Path, *, than: Path) -> bool:
-    """A dataLogDir has no file `epochs`, or an outdated one if it was made from a copy of dataDir."""
+    """Whether `directory` has accepted a later epoch, as a dataDir has. A dataLogDir has no file `epochs`, or
+    an outdated one if it was made from a copy of dataDir."""
     try:
         own = load_epochs(directory)
         other = load_epochs(than)
@@ -120,7 +121,7 @@ def warn_of_unused_log(unused: Path) -> None:
     log.warning(
         "dataDir has a log that this server does not use, because its log is in dataLogDir; move the unused "
         "one away",
-        extra=fields(folder=unused),
+        extra=fields(directory=unused),
     )
 
 

@@ -336,9 +336,8 @@ def _open_log(
     except StorageDamaged as damage:
         if not others_vote():
             if isinstance(damage, FilesMissing):
-                raise FilesMissing(
-                    damage.file, 0, f"{damage.reason}. {_advice_for_missing_files(config)}"
-                ) from None
+                reason = f"{damage.reason}. {_advice_for_missing_files(config)}"
+                raise FilesMissing(damage.file, 0, reason) from None
             raise
         repair_disk(coord_dir, coord_log_dir / LOG_DIR, machine, damage)
         contents = _read_log(coord_dir, coord_log_dir / LOG_DIR, machine)

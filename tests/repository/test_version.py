@@ -24,6 +24,7 @@ FEATURE_LEVELS = {
     "0.9.0": 8,
     "0.10.0": 8,
     "0.11.0": 8,
+    "0.12.0": 8,
 }
 """The highest feature level of each released version."""
 

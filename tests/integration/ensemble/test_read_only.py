@@ -41,7 +41,9 @@ async def one_of_three(directory: Path) -> AsyncIterator[tuple[EnsembleProcesses
 
 
 @pytest.mark.slow
-async def test_clients_read_without_a_quorum_and_write_when_it_is_back(tmp_path: Path) -> None:
+async def test_clients_read_without_a_quorum_and_write_when_it_is_back(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     async with (
         one_of_three(tmp_path) as (ensemble, last, other),
         coord.connect(ensemble.hosts(), read_only=True) as zk,
@@ -65,6 +67,7 @@ async def test_clients_read_without_a_quorum_and_write_when_it_is_back(tmp_path:
             assert node is not None
             assert node.data == b"new"
             assert zk.session.generation == 2
+    assert "ClickHouse Keeper" not in caplog.text
 
 
 @pytest.mark.nightly

@@ -81,6 +81,25 @@ async def test_the_handshake_identifies_a_supported_server(kind):
         assert extended_listings(relay) == [True] * 4
 
 
+async def test_a_handshake_like_keepers_causes_one_warning(caplog):
+    async with client_behind(StrictServer) as (zk, relay):
+        relay.closes_at = {Op.SET_DATA}
+        with pytest.raises(ConnectionLost):
+            await zk.set("/list", b"")
+        await zk.session.state.wait_value(coord.SessionState.CONNECTED)
+        assert relay.connections > 1
+    assert [record.levelname for record in caplog.records if "ClickHouse Keeper" in record.message] == [
+        "WARNING"
+    ]
+
+
+@pytest.mark.parametrize("kind", [Relay, OlderCoord, ZooKeeperServer, DisguisedServer])
+async def test_other_handshakes_cause_no_warning(kind, caplog):
+    async with client_behind(kind) as (zk, _):
+        await lock_twice(zk)
+    assert "ClickHouse Keeper" not in caplog.text
+
+
 async def test_the_first_lock_on_an_older_coord_server_does_not_wait_for_the_probe():
     async with client_behind(OlderCoord) as (zk, relay):
         await lock_twice(zk)

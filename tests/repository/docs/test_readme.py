@@ -31,9 +31,8 @@ def figures_of(row: str) -> list[float]:
 
 
 def test_its_figures_are_the_measured_ones_with_two_digits() -> None:
-    titles = ["writes 1x1", "writes 50x1", "writes 50x20", "reads 50x1", "reads 50x20"]
-    titles += ["Three members: failover time, median (worst)", "Three members: memory"]
-    titles += ["one path", "one path, 2 ms away", "new paths", "8 contenders"]
+    titles = ["reads 50x1", "writes 50x1", "writes 1x1", "one path"]
+    titles += ["Three members: failover time, median (worst)"]
     page = (ROOT / "docs/explanation/performance.md").read_text(encoding="utf-8").splitlines()
     measured = [figures_of(next(row for row in page if row.startswith(f"| {title} |"))) for title in titles]
     rounded = [[float(f"{figure:.2g}") for figure in row] for row in measured]

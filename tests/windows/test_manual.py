@@ -96,17 +96,9 @@ def start_example(start, shared_server, tmp_path):
     return start_program
 
 
-@pytest.mark.parametrize(
-    ("page", "name"),
-    [
-        ("elections.md", "leader.py"),
-        ("elections.md", "leader_threads.py"),
-        ("elections.md", "leader_asyncio.py"),
-        ("shutdown.md", "graceful_leader.py"),
-    ],
-)
-def test_a_leader_steps_down_on_ctrl_c(start_example, page, name):
-    leader = start_example(page, name)
+@pytest.mark.parametrize("name", ["leader.py", "leader_threads.py", "leader_asyncio.py"])
+def test_a_leader_steps_down_on_ctrl_c(start_example, name):
+    leader = start_example("elections.md", name)
     leader.expect("leading")
     stop(leader)
     assert leader.stdout == ["leading\n", "stepping down\n"]

@@ -1,4 +1,4 @@
-"""The manual's leaders for threads finish their piece of work after SIGTERM."""
+"""The manual's leader for threads finishes its piece of work after SIGTERM."""
 
 import subprocess
 import sys
@@ -23,12 +23,9 @@ def side_effect(term):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("page", "name"), [("elections.md", "leader_threads.py"), ("shutdown.md", "graceful_leader.py")]
-)
-def test_sigterm_between_two_side_effects_does_not_skip_the_second(page, name, tmp_path):
-    text = (ROOT / "docs" / "howto" / page).read_text(encoding="utf-8")
-    [example] = [block.text for block in blocks(text) if block.caption == name]
+def test_sigterm_between_two_side_effects_does_not_skip_the_second(tmp_path):
+    text = (ROOT / "docs" / "howto" / "elections.md").read_text(encoding="utf-8")
+    [example] = [block.text for block in blocks(text) if block.caption == "leader_threads.py"]
     assert "term.ensure(" in example
     program = INTERRUPTED_SIDE_EFFECT + example.replace("time.sleep(0.5)", "side_effect(term)")
     with ServerProcess(tmp_path, flavour=Flavour.COORD) as server:

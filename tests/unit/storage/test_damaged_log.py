@@ -2,6 +2,9 @@
 
 import pytest
 
+from coord.server.disk.recovering_voter import repair_disk
+from coord.state.machine import Machine
+from coord.storage.files import StorageDamaged
 from coord.storage import damaged_log
 from coord.storage.log import Log
 from tests.support.syncs import replace_syncs
@@ -46,9 +49,18 @@ def test_a_restart_loop_keeps_only_the_first_log(directory, has_voted):
     damage(directory)
     newest = max(directory.iterdir()).name
     for _ in range(5):
-        kept, _ = damaged_log.repair(directory, 0, has_voted=has_voted)
-        assert (kept / newest).exists()
+        damaged_log.repair(directory, 0, has_voted=has_voted)
+        assert (directory.with_name("log.damaged") / newest).exists()
     assert names(directory) == ["log", "log.damaged"]
+
+
+def test_only_a_log_that_was_kept_is_reported_as_moved_away(directory, tmp_path, caplog):
+    damage(directory)
+    reports = []
+    for _ in range(2):
+        repair_disk(tmp_path, directory, Machine(), StorageDamaged(directory, 0, "a segment is missing"))
+        reports.append(caplog.messages[-1].partition(";")[0])
+    assert reports == ["the damaged log was moved away", "the log was replaced by its valid records"]
 
 
 def test_a_member_without_a_vote_keeps_no_second_log(directory):

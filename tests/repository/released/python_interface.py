@@ -38,7 +38,7 @@ NAMES = {
     "coord.contrib.celery": ("Scheduler",),
     "coord.contrib.django.apps": ("CoordConfig",),
     "coord.contrib.django.management.commands.migrate_once": ("Command",),
-    "coord.contrib.starlette": ("Clients", "blocking_client", "client", "lifespan"),
+    "coord.contrib.starlette": ("Clients", "async_client", "blocking_client", "client", "lifespan"),
     # An older version calls this function in the interpreter of a newer one, before it starts a local server.
     "coord.server.disk.code_version": ("installed_version",),
 }

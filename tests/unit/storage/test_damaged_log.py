@@ -4,8 +4,8 @@ import pytest
 
 from coord.server.disk.recovering_voter import repair_disk
 from coord.state.machine import Machine
-from coord.storage.files import StorageDamaged
 from coord.storage import damaged_log
+from coord.storage.files import StorageDamaged
 from coord.storage.log import Log
 from tests.support.syncs import replace_syncs
 

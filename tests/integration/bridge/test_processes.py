@@ -21,6 +21,7 @@ from coord.bridge.portal import Portal, as_default
 from coord.bridge.thread_side import wrap_context_manager
 from coord.testing import EmbeddedServer, embedded_server
 from tests.integration.bridge.leader_programs import LEADERS
+from tests.repository.docs.documents import blocks
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -461,11 +462,11 @@ with connect(HOSTS, timeout=60) as zk:
 # -- leaders --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("flavor", ["asyncio", "trio"])
-def test_the_leaders_use_the_signal_handlers_of_the_manual(flavor: str) -> None:
-    page = (ROOT / "docs" / "howto" / "shutdown.md").read_text(encoding="utf-8")
-    (row,) = re.findall(rf"^\| {flavor} \| (.+) \|$", page, re.MULTILINE)
-    statements = re.findall(r"`(.+?)`", row)
+@pytest.mark.parametrize(("flavor", "name"), [("asyncio", "leader_asyncio.py"), ("trio", "leader.py")])
+def test_the_leaders_use_the_signal_handlers_of_the_manual(flavor: str, name: str) -> None:
+    page = (ROOT / "docs" / "howto" / "elections.md").read_text(encoding="utf-8")
+    (program,) = [block.text for block in blocks(page) if block.caption == name]
+    statements = [line for line in program.splitlines() if re.search("signal|loop|trio_token", line)]
     assert statements
     assert [statement for statement in statements if statement not in LEADERS[flavor]] == []
 

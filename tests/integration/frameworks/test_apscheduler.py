@@ -78,7 +78,7 @@ def is_idle(scheduler: Any) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="the server needs pidfds to see an exit")
+@pytest.mark.skipif(sys.platform != "linux", reason="the server needs pidfds to see an exit")
 @pytest.mark.parametrize(("options", "files"), [({}, 0), ({"end_with_process": True}, 1)])
 async def test_a_local_session_keeps_its_timeout_for_subprocesses(tmp_path: Path, options, files) -> None:
     from apscheduler.schedulers.background import BackgroundScheduler

@@ -30,7 +30,7 @@ from recipes import Lock
 from tests.support.waiting import time_limit, until
 
 pytestmark = [
-    pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="the server needs pidfds to see an exit"),
+    pytest.mark.skipif(sys.platform != "linux", reason="the server needs pidfds to see an exit"),
 ]
 
 TIMEOUT = 3600
@@ -355,6 +355,16 @@ async def test_only_unneeded_files_and_pidfds_are_cleaned_up(tmp_path: Path, mon
 
 
 @pytest.mark.slow
+async def test_a_python_without_the_function_makes_the_system_call(tmp_path: Path, monkeypatch) -> None:
+    """conda's builds lack `os.pidfd_open`."""
+    monkeypatch.delattr(os, "pidfd_open", raising=False)
+    async with server_in(tmp_path) as server, program_for(tmp_path) as program:
+        await program.run("hold('/control'); say()")
+        await program.kill()
+        assert await survivors(server) == set()
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("missing_in", ["Python", "kernel"])
 async def test_a_server_without_pidfds_keeps_the_timeout(tmp_path: Path, monkeypatch, missing_in) -> None:
     def refuse(pid: int) -> int:
@@ -363,9 +373,10 @@ async def test_a_server_without_pidfds_keeps_the_timeout(tmp_path: Path, monkeyp
     async with server_in(tmp_path) as server, coord.connect(f"local:{tmp_path}", timeout=TIMEOUT) as zk:
         await zk.create("/mine", ephemeral=True)
         if missing_in == "Python":
-            monkeypatch.delattr(os, "pidfd_open")
+            monkeypatch.delattr(os, "pidfd_open", raising=False)
+            monkeypatch.setitem(sys.modules, "ctypes", None)
         else:
-            monkeypatch.setattr(os, "pidfd_open", refuse)
+            monkeypatch.setattr(os, "pidfd_open", refuse, raising=False)
         await server.restart()
         async with coord.connect(f"local:{tmp_path}") as other:
             assert await other.exists("/mine")

@@ -12,9 +12,15 @@ def format_size(number: int) -> str:
     return f"{number / 1024:.1f} KiB" if number < 1024 * 1024 else f"{number / 1024 / 1024:.1f} MiB"
 
 
+def local_datetime(milliseconds: int) -> datetime:
+    """Convert a timestamp to the local time zone."""
+    # On Windows, `astimezone` fails for a naive time on the first day of 1970.
+    return datetime.fromtimestamp(milliseconds / 1000, UTC).astimezone()
+
+
 def local_time(milliseconds: int) -> str:
     """Format a timestamp in the local time zone, as in "2025-12-20 11:00:00+01:00"."""
-    return datetime.fromtimestamp(milliseconds / 1000).astimezone().isoformat(" ", "seconds")
+    return local_datetime(milliseconds).isoformat(" ", "seconds")
 
 
 def utc_time(milliseconds: int) -> str:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from datetime import datetime
 from typing import Final
 
+from coord.internal.formatting import local_datetime
 from coord.wire.records import ACL, Stat, format_perms, in_hex
 
 NATURAL_SORT_MAX: Final = 20_000
@@ -64,13 +64,12 @@ def printable(text: str) -> str:
 
 
 def _java_time(milliseconds: int) -> str:
-    moment = datetime.fromtimestamp(milliseconds / 1000).astimezone()
-    return moment.strftime("%a %b %d %H:%M:%S %Z %Y")
+    return local_datetime(milliseconds).strftime("%a %b %d %H:%M:%S %Z %Y")
 
 
 def format_time(milliseconds: int) -> str:
     """Format a point in time in the local time zone: ``2026-01-31 14:05:09``."""
-    return datetime.fromtimestamp(milliseconds / 1000).strftime("%Y-%m-%d %H:%M:%S")
+    return local_datetime(milliseconds).strftime("%Y-%m-%d %H:%M:%S")
 
 
 def format_age(milliseconds: int) -> str:

@@ -27,6 +27,7 @@ COMMANDS = [
     ("get /a", 0, "two"),
     ("ls /", 0, "zookeeper"),
     ("stat /a", 0, "dataVersion = 1"),
+    ("stat /", 0, "numChildren"),  # Its times are at the start of 1970.
     ("tree /", 0, "quota"),
     ("setAcl /a world:anyone:cdrwa", 0, ""),
     ("getAcl /a", 0, "anyone"),

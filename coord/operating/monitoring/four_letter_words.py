@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
 from coord.config import Config
 from coord.config.membership import Membership
+from coord.internal.formatting import local_datetime
 from coord.operating.monitoring.metric_formats import java_number, mntr_text
 from coord.operating.monitoring.metrics import disk_metric_of, metrics_of
 from coord.wire.frames import FOUR_LETTER_WORDS
@@ -218,7 +218,7 @@ def _session_sets(expiries: Iterable[tuple[int, int]]) -> str:
         sets.setdefault(expiry_ms, []).append(in_hex(session_id))
     text = f"Session Sets ({len(sets)})/({sum(map(len, sets.values()))}):\n"
     for expiry_ms, ids in sorted(sets.items()):
-        date = datetime.fromtimestamp(expiry_ms / 1000).astimezone()
+        date = local_datetime(expiry_ms)
         text += f"{len(ids)} expire at {date:%a %b %d %H:%M:%S %Z %Y}:\n"
         text += "".join(f"\t{hex_id}\n" for hex_id in ids)
     return text

@@ -1,4 +1,4 @@
-"""The wall time that test servers and schedules share, so that they also agree in virtual time."""
+"""The wall time that test servers, schedules and queues share, so that they also agree in virtual time."""
 
 from __future__ import annotations
 

@@ -89,6 +89,22 @@ async def test_without_waiting_a_delayed_item_is_taken(zk: Client) -> None:
         assert item.data == b"good"
 
 
+async def test_a_new_consumer_follows_virtual_time(autojump_clock: MockClock) -> None:
+    async with open_world(0) as world:
+        await trio.sleep(60)  # The server's clock is now ahead of the real time.
+        await a_queue(world.zk).put(b"bad")
+        for _ in range(4):
+            await fail(a_queue(world.zk), wait=False)
+        await trio.sleep(5)
+        assert (await a_queue(world.zk).status()).oldest_age == pytest.approx(5, abs=1)
+        began = trio.current_time()
+        async with a_queue(world.zk).take():
+            assert trio.current_time() - began < 1
+            await trio.sleep(3)
+            (item,) = await a_queue(world.zk).pending()
+            assert item.held_for == pytest.approx(3, abs=1)
+
+
 async def test_another_consumer_delays_it_too(autojump_clock: MockClock) -> None:
     async with open_world(0) as world:
         zk = world.zk

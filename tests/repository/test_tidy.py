@@ -85,6 +85,31 @@ WAITING = {"trio", "trio_util", "asyncio", "threading", "select", "selectors", "
 CHANCE = {"time", "random", "secrets", "uuid", "tempfile"}
 FILES = {"os", "shutil", "fcntl", "mmap"}
 
+STORED_DATA = (
+    *("coord.config", "coord.storage", "coord.server", "coord.operating", "coord.client.local"),
+    *("coord.internal.local_directory", "coord.internal.system", "demos.replicated_log"),
+)
+HIDE_ERRORS = {
+    *("exists", "is_dir", "is_file", "is_symlink", "is_mount", "is_junction", "is_socket", "is_fifo"),
+    *("lexists", "isdir", "isfile", "islink", "ismount", "glob", "rglob", "iglob", "walk"),
+}
+MAY_HIDE_ERRORS = {
+    ("coord.client.local.local_server", "isdir"): "an unusable home directory is refused either way",
+    ("coord.internal.system.posix.local_sockets", "isdir"): "it looks for /proc",
+    ("coord.internal.system.posix.permissions", "exists"): "it only explains an error",
+    ("coord.internal.system.posix.permissions", "isdir"): "it only explains an error",
+    ("coord.internal.system.windows.files", "isfile"): "it only chooses the class of an error",
+    ("coord.internal.system.windows.files", "rglob"): "`rmtree` then reports what it cannot delete",
+    ("coord.internal.system.windows.supervisors", "isfile"): "it searches for a program",
+    ("coord.operating.monitoring.audit_file", "is_fifo"): "the first error is raised otherwise",
+    ("coord.operating.takeover.coord_files", "ismount"): "it is the second of two checks",
+    ("coord.operating.takeover.preflight", "exists"): "`os.access` then checks the directory",
+    ("coord.operating.takeover.zookeeper_process", "glob"): "processes exit during the search of /proc",
+    ("coord.operating.takeover.zookeeper_process", "iglob"): "processes exit during the search of /proc",
+    ("coord.server.disk.code_version", "glob"): "it lists coord's source files",
+}
+"""The uses that concern no stored data, each with its reason."""
+
 
 @dataclass(frozen=True)
 class Module:
@@ -284,6 +309,45 @@ def test_sans_io_modules_do_no_io() -> None:
 def test_the_sans_io_rule_covers_modules() -> None:
     assert set(SANS_IO_PACKAGES) <= NAMES
     assert any(module.is_sans_io for module in MODULES if module.is_in("coord.client"))
+
+
+def test_the_code_for_stored_data_hides_no_errors() -> None:
+    """These calls take an unreadable file for a missing one. Use `coord.internal.file_checks` instead."""
+    found = {
+        (module.name, call)
+        for module in MODULES
+        if module.is_in(*STORED_DATA)
+        for node in module.nodes
+        if (call := _error_hiding_call(node))
+    }
+    assert found == set(MAY_HIDE_ERRORS)
+
+
+@pytest.mark.parametrize(
+    ("source", "is_found"),
+    [
+        ("(directory / 'log').exists()", True),
+        ("filter(Path.is_file, paths)", True),
+        ("os.path.isdir(name)", True),
+        ("from os.path import exists", True),
+        ("directory.rglob('*')", True),
+        ("os.walk(directory)", True),
+        ("import glob", True),
+        ("filter(file_checks.exists, paths)", False),
+        ("zk.exists('/a')", False),
+    ],
+)
+def test_calls_that_hide_errors_are_found(source: str, is_found: bool) -> None:
+    assert any(map(_error_hiding_call, ast.walk(ast.parse(source)))) is is_found
+
+
+def _error_hiding_call(node: ast.AST) -> str:
+    """Return the name of the function that the node uses or imports, if that hides errors."""
+    if isinstance(node, ast.Attribute) and node.attr in HIDE_ERRORS:
+        return "" if ast.unparse(node.value) in ("file_checks", "zk") else node.attr
+    if isinstance(node, ast.alias) and node.name in HIDE_ERRORS:
+        return node.name
+    return ""
 
 
 def test_only_the_command_line_and_views_import_the_cli_extra() -> None:

@@ -13,6 +13,7 @@ __all__ = [
     "evict_from_cache",
     "fsync_directory",
     "hold_directory",
+    "means_missing",
     "open_file",
     "open_shared",
     "open_without_waiting",

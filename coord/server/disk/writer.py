@@ -47,6 +47,7 @@ from coord.server.disk.free_space import FreeSpace
 from coord.server.threads import in_thread, start_in_thread
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
+from coord.storage.files import SNAPSHOT_DIR
 from coord.storage.log import Log, MemoryLog
 from coord.storage.pinned_directories import PinnedDirectories
 from coord.storage.segments import Segment
@@ -158,7 +159,7 @@ def _install(
     # The snapshot must be durable before the log that it replaces is cleared (ZOOKEEPER-2872).
     if directory is not None:
         chunks = activity.with_progress(snapshot.chunks)
-        snapshots.save(directory / metadata_files.SNAPSHOT_DIR, machine.zxid, machine.digest, chunks)
+        snapshots.save(directory / SNAPSHOT_DIR, machine.zxid, machine.digest, chunks)
         metadata_files.save_extent(directory, machine.zxid)
     log.clear(snapshot.zxid)
     return machine
@@ -329,7 +330,7 @@ class ThreadedDisk:
         self._sync_deadline = 0.0  # for the deferred sync, if there is one
         self._stats = stats or ServerStats()
         self.monitor = DiskMonitor()
-        self.free_space = FreeSpace(directory / metadata_files.SNAPSHOT_DIR, log.directory)
+        self.free_space = FreeSpace(directory / SNAPSHOT_DIR, log.directory)
 
     @property
     def has_capacity(self) -> bool:

@@ -23,7 +23,7 @@ import trio
 from coord.config.loading import load_config
 from coord.operating.commands import init, restore, salvage
 from coord.storage import snapshots
-from coord.storage.metadata_files import SNAPSHOT_DIR
+from coord.storage.files import SNAPSHOT_DIR
 from tests.robustness.recovery.cluster import Cluster, Machine, copy_directory, on_each, run_cluster
 from tests.robustness.recovery.faults import LATEST, History, grow, reconfig
 

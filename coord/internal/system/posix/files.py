@@ -118,6 +118,11 @@ def rename(source: Path, target: Path) -> None:
     source.rename(target)
 
 
+def means_missing(error: OSError) -> bool:
+    """Whether the error of `os.stat` or `os.scandir` shows that the path leads to no file."""
+    return error.errno in (errno.ENOENT, errno.ENOTDIR, errno.EBADF, errno.ELOOP)
+
+
 def delete_file(path: Path, *, missing_ok: bool = False) -> None:
     path.unlink(missing_ok=missing_ok)
 

@@ -19,6 +19,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.internal import file_checks
+
 FILE_MODE: Final = 0o660
 DIRECTORY_MODE: Final = 0o770
 _OTHER_BITS: Final = 0o007
@@ -32,7 +34,7 @@ def open_private(path: str, flags: int) -> int:
 def revoke_other_access(directory: Path) -> Iterator[OSError]:
     """Remove other users' access to the directory and its contents. Yield an error for each failure."""
     owner = directory.stat().st_uid
-    for path in (directory, *directory.rglob("*")):
+    for path in (directory, *file_checks.descendants(directory)):
         try:
             if path.stat().st_mode & _OTHER_BITS:
                 _revoke(path, owner)
@@ -109,7 +111,7 @@ def describe_wrong_owner(path: Path) -> str:
     )
     if existing != path:
         return message
-    directory = existing if existing.is_dir() else existing.parent
+    directory = existing if os.path.isdir(existing) else existing.parent
     return f"{message}: {shlex.join(['chown', '-R', f'{_name_of(current)}:', str(directory)])}"
 
 

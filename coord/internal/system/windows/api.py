@@ -16,12 +16,15 @@ POLL_SECONDS: Final = 0.02
 """The interval for conditions that Windows does not signal."""
 
 ERROR_ACCESS_DENIED: Final = 5
+ERROR_NOT_READY: Final = 21
 ERROR_SHARING_VIOLATION: Final = 32
 ERROR_LOCK_VIOLATION: Final = 33
 ERROR_INVALID_PARAMETER: Final = 87
 ERROR_INSUFFICIENT_BUFFER: Final = 122
+ERROR_INVALID_NAME: Final = 123
 ERROR_DIR_NOT_EMPTY: Final = 145
 ERROR_USER_MAPPED_FILE: Final = 1224
+ERROR_CANT_RESOLVE_FILENAME: Final = 1921
 
 
 def declare(library: str, name: str, result: Any, *parameters: Any) -> Any:

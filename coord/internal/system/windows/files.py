@@ -44,6 +44,9 @@ _INVALID_HANDLE_VALUE: Final = -1
 _IN_USE: Final = (api.ERROR_SHARING_VIOLATION, api.ERROR_ACCESS_DENIED, api.ERROR_DIR_NOT_EMPTY)
 """The errors for renaming or deleting a file that is open, or a directory with such a file."""
 
+_MISSING_ERRNOS: Final = (errno.ENOENT, errno.ENOTDIR, errno.EBADF, errno.ELOOP)
+_MISSING_WINERRORS: Final = (api.ERROR_NOT_READY, api.ERROR_INVALID_NAME, api.ERROR_CANT_RESOLVE_FILENAME)
+
 _create_file = api.declare(
     "kernel32", "CreateFileW", c_ssize_t, LPCWSTR, DWORD, DWORD, c_void_p, DWORD, DWORD, HANDLE
 )
@@ -156,6 +159,10 @@ def update_access_time(path: Path) -> None:
 
 def rename(source: Path, target: Path) -> None:
     _retry(partial(source.replace, target), *_IN_USE)
+
+
+def means_missing(error: OSError) -> bool:
+    return error.errno in _MISSING_ERRNOS or error.winerror in _MISSING_WINERRORS
 
 
 def delete_file(path: Path, *, missing_ok: bool = False) -> None:

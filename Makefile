@@ -9,7 +9,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help demo quick test test-slow test-all verify test-console test-java test-kerberos test-docs test-helm test-nightly test-release test-zookeeper matrix nightly coverage \
 	nightly-tools test-interpreter test-oldest test-oldest-torch test-windows \
 	lint lint-code format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
-	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots clean FORCE
+	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots constraints clean FORCE
 .DEFAULT_GOAL := help
 
 DESCRIBED := grep -E '^[a-z-]+:.*\#\#' $(MAKEFILE_LIST)
@@ -41,17 +41,23 @@ $(VENV)/pyvenv.cfg:
 
 PIP := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
+# These pins keep a new release of a dependency from breaking the demo or the tests. `CONSTRAINTS=` turns them off.
+# Only the next two rules use them, because the extra `nightly` and `test-oldest` need other versions.
+CONSTRAINTS := constraints.txt
+PINNED := $(addprefix --constraint ,$(CONSTRAINTS))
+PINNED_BUILDS := $(addprefix --build-constraint ,$(CONSTRAINTS))
+
 # The installation has two steps, so that the demo does not wait for the test tools.
-$(VENV)/.runs: $(VENV)/pyvenv.cfg pyproject.toml
+$(VENV)/.runs: $(VENV)/pyvenv.cfg pyproject.toml $(CONSTRAINTS)
 	@echo "Installing coord into $(VENV), once. This takes less than a minute ..."
-	@$(PIP) install --upgrade pip
-	@$(PIP) install --editable '.[cli,admin]'
+	@$(PIP) install $(PINNED) --upgrade pip  # an older pip may lack --build-constraint
+	@$(PIP) install $(PINNED) $(PINNED_BUILDS) --editable '.[cli,admin]'
 	@$(BIN)/python -m compileall -q coord recipes  # for processes that may not write bytecode
 	@touch $@
 
 $(VENV)/.ready: $(VENV)/.runs
 	@echo "Installing the tools for tests and documentation, once. This takes a minute or two ..."
-	@$(PIP) install --no-compile --editable '.[dev]'
+	@$(PIP) install $(PINNED) $(PINNED_BUILDS) --no-compile --editable '.[dev]'
 	@touch $@
 
 demo: $(VENV)/.runs  ## run a broker cluster on three servers, with failures of brokers and servers (40 s)
@@ -256,6 +262,24 @@ lint-code: $(VENV)/.ready
 format: $(VENV)/.ready  ## let ruff reformat and sort imports
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
+
+# pyproject.toml does not name these packages. hatchling needs editables, and pure-sasl has no wheel.
+INSTALLATION_TOOLS := pip editables setuptools
+DRAFT := build/constraints
+RESOLVE := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --extra dev --no-header --no-annotate \
+	--output-file $(DRAFT)/pins.txt $(DRAFT)/tools.in
+
+# The first pass ignores the lower bounds, and selects releases that are a month old. The second pass keeps
+# each of those pins that the bounds allow, and replaces the others with the newest release.
+constraints: $(VENV)/pyvenv.cfg  ## regenerate constraints.txt, with releases that are at least a month old where pyproject.toml allows that
+	$(PIP) install --upgrade uv
+	rm -rf $(DRAFT)
+	mkdir -p $(DRAFT)
+	printf '%s\n' $(INSTALLATION_TOOLS) >$(DRAFT)/tools.in
+	sed -E 's/([][:alnum:]])[>=]=[0-9.]+/\1>=0/g' pyproject.toml >$(DRAFT)/pyproject.toml
+	$(RESOLVE) $(DRAFT)/pyproject.toml --exclude-newer "31 days"
+	$(RESOLVE) pyproject.toml
+	cp $(DRAFT)/pins.txt constraints.txt
 
 clean:  ## remove the virtual environment and caches
 	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis build dist docs/_build docs/reference/api

@@ -71,6 +71,21 @@ jobs:
             build/output.log
             histories/
 
+  # Users get the newest releases that pyproject.toml allows, and not those of constraints.txt.
+  unpinned:
+    name: make test-all, with the newest dependencies
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    env:
+      COORD_TEST_REQUIRE_TOOLS: "1"
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: .ci/install
+      - run: make test-all CONSTRAINTS=
+
   # coord sets no upper bound for trio, so users get each release at once. This job gives early warning if
   # one of the assumptions in tests/integration/bridge/internals.md no longer holds.
   trio:

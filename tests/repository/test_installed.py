@@ -13,6 +13,7 @@ from importlib.metadata import distributions
 from pathlib import Path
 
 import pytest
+from hatchling.builders.sdist import SdistBuilder
 from hatchling.builders.wheel import WheelBuilder
 
 import coord
@@ -120,6 +121,10 @@ def test_the_wheel_and_the_command_have_the_version_of_the_source(installed: Pat
 def test_the_cli_extra_is_enough_for_cron_expressions(installed: Path) -> None:
     (distribution,) = distributions(path=[str(installed)])
     assert any(re.fullmatch(r"cronsim.*; extra == .cli.", line) for line in distribution.requires)
+
+
+def test_the_source_archive_has_the_pins_that_the_makefile_needs() -> None:
+    assert SdistBuilder(str(ROOT)).config.include_path("constraints.txt")
 
 
 def test_a_source_archive_has_the_same_version_as_a_clone(tmp_path: Path) -> None:

@@ -9,10 +9,13 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import yaml
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from tests.support.tools import missing_program
 from tests.support.waiting import WAIT_SECONDS
@@ -35,7 +38,7 @@ esac
 
 @pytest.fixture
 def project(tmp_path):
-    for name in ("Makefile", "pyproject.toml"):
+    for name in ("Makefile", "pyproject.toml", "constraints.txt"):
         shutil.copy(ROOT / name, tmp_path)
     for minor in (9, 11, 12):
         script = tmp_path / f"python3.{minor}"
@@ -93,8 +96,57 @@ def test_a_usable_venv_is_kept(project, arguments):
 
 def test_the_demo_does_not_install_the_test_tools(project):
     steps = make(project, "--dry-run", "demo", "PYTHON=./python3.12").stdout
-    assert "install --editable" in steps
+    assert "--editable" in steps
     assert "[dev]" not in steps
+
+
+def installations(project, *arguments):
+    steps = make(project, "--dry-run", "PYTHON=./python3.12", *arguments).stdout
+    return [line for line in steps.splitlines() if re.search(r"-m pip .* install ", line)]
+
+
+def test_the_pins_apply_to_the_usual_installation_but_not_to_the_nightly_extras(project):
+    pip, demo, tools, nightly, kerberos = installations(project, "nightly-tools")
+    assert "--constraint constraints.txt" in pip
+    for command in (demo, tools):
+        assert "--constraint constraints.txt --build-constraint constraints.txt" in command
+    assert "constraints.txt" not in nightly + kerberos
+
+
+def test_a_nightly_job_installs_without_the_pins(project):
+    job = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())["jobs"]["unpinned"]
+    (command,) = [step["run"] for step in job["steps"] if step.get("run", "").startswith("make ")]
+    commands = installations(project, *command.split()[1:])
+    assert commands
+    assert "constraints.txt" not in "".join(commands)
+
+
+def direct_dependencies(lines: list[str], extras: dict[str, list[str]]) -> Iterator[Requirement]:
+    """Parse the requirements, and replace each reference to an extra of coord with its contents."""
+    for requirement in map(Requirement, lines):
+        if requirement.name == "coord":
+            for extra in requirement.extras:
+                yield from direct_dependencies(extras[extra], extras)
+        else:
+            yield requirement
+
+
+def test_the_constraints_pin_each_direct_dependency_within_its_range():
+    pyproject = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    project = pyproject["project"]
+    lines = [*pyproject["build-system"]["requires"], *project["dependencies"], "coord[dev]"]
+    pins = [Requirement(line) for line in (ROOT / "constraints.txt").read_text().splitlines()]
+    for requirement in direct_dependencies(lines, project["optional-dependencies"]):
+        name = canonicalize_name(requirement.name)
+        versions = [str(pin.specifier).removeprefix("==") for pin in pins if pin.name == name]
+        problem = f"expected pins for {requirement}, got {versions}: run `make constraints`"
+        assert versions, problem
+        assert all(version in requirement.specifier for version in versions), problem
+
+
+def test_the_constraints_have_only_names_versions_and_markers():
+    lines = (ROOT / "constraints.txt").read_text().splitlines()
+    assert [line for line in lines if not re.fullmatch(r"[\w-]+==[\w.]+( ; [^#@/]+)?", line)] == []
 
 
 def test_the_help_lists_each_target_once_and_the_common_ones_first(project):

@@ -12,11 +12,12 @@ concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
+# Each timeout is at least twice the job's duration on two cores, which is what a private repository's runner has.
 jobs:
   test:
     name: make test-all, Python ${{ matrix.python }}
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
@@ -43,7 +44,7 @@ jobs:
   debian:
     name: make ${{ matrix.target }}, Debian 12
     runs-on: ubuntu-latest
-    timeout-minutes: 40
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
@@ -63,9 +64,13 @@ jobs:
           name: results-debian-${{ matrix.target }}
           path: build/*.xml
 
+  # The jobs for macOS and Windows have never run, so they do not block a release. Remove `continue-on-error`
+  # from each one when it has passed. Their tests have a timeout of their own, because a job's timeout cancels it,
+  # and `continue-on-error` covers only failures.
   macos:
     runs-on: macos-latest
-    timeout-minutes: 25
+    continue-on-error: true
+    timeout-minutes: 80
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v6
@@ -77,13 +82,15 @@ jobs:
           .venv/bin/python -m pytest --numprocesses auto tests/unit
           tests/integration/{client,local,operating,platforms,recipes,server,testing}
           tests/integration/bridge/test_internals.py tests/repository/docs/test_readme.py
+        timeout-minutes: 60
 
   # These are the tests of `make test-windows`, without Wine and without the rules that imitate Windows there.
   # Python's UTF-8 mode stays off, as it is for users and under Wine.
   windows:
     name: Windows, Python ${{ matrix.python }}
     runs-on: windows-latest
-    timeout-minutes: 40
+    continue-on-error: true
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
@@ -102,6 +109,7 @@ jobs:
           python -m pytest -m "not (slow and not smoke or browser or java or kerberos or nightly or site)"
           tests/windows tests/conformance tests/unit/client tests/unit/bridge tests/unit/recipes
           tests/unit/storage tests/unit/server tests/unit/testing
+        timeout-minutes: 40
       - uses: actions/upload-artifact@v6
         if: always()
         with:

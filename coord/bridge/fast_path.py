@@ -10,7 +10,6 @@ socket, and the caller reads the reply through a `DirectReader` without waking t
 
 from __future__ import annotations
 
-import inspect
 import os
 import select
 import sys
@@ -20,6 +19,8 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import CancelledError
 from contextvars import copy_context
 from typing import Any, Final, Protocol
+
+from coord.internal.callbacks import signature_of
 
 
 def is_tested_interpreter(implementation: str, version: tuple[int, int], abiflags: str) -> bool:
@@ -110,7 +111,7 @@ class NextEvent(FastOperation, Protocol):
 def keyword_checker(make_operation: Callable[..., FastOperation] | None) -> Callable[[Iterable[str]], bool]:
     """Return a predicate for whether `make_operation` accepts some keywords. A call with another keyword,
     such as `linearizable`, needs several requests and cannot take the fast path."""
-    return frozenset(inspect.signature(make_operation).parameters if make_operation else ()).issuperset
+    return frozenset(signature_of(make_operation).parameters if make_operation else ()).issuperset
 
 
 class FastCallHost(Protocol):

@@ -6,7 +6,6 @@ clients, and a database query would run on another connection, outside the calle
 
 from __future__ import annotations
 
-import inspect
 import itertools
 import operator
 import os
@@ -18,6 +17,7 @@ from types import GeneratorType
 from typing import Any, Final
 
 from coord.bridge.django_state import open_database_connections
+from coord.internal.callbacks import signature_of
 
 NESTED_PARAMETERS: Final = frozenset(("assignment", "targets"))
 """The parameters of coord's own functions that take a mapping whose values are iterables."""
@@ -93,7 +93,7 @@ def positional_names(fn: Callable[..., Any]) -> Iterator[str]:
 @lru_cache(maxsize=1024)
 def _parameter_names(fn: Callable[..., Any]) -> tuple[str, ...]:
     """Inspecting a signature takes a third of the time that a call spends in the caller's thread."""
-    return tuple(name for name in inspect.signature(fn).parameters if name != "self")
+    return tuple(name for name in signature_of(fn).parameters if name != "self")
 
 
 def _may_be_lazy(value: object) -> bool:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import ast
 import inspect
+import sys
 import textwrap
 import tokenize
 from collections.abc import Awaitable, Callable, Coroutine, Generator
@@ -33,6 +34,18 @@ class NotAwaitable(TypeError):
 
 class NotStarted(RuntimeError):
     """The function of `Queue.run` could not be started, so its item has not been tried."""
+
+
+def signature_of(fn: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Like `inspect.signature`, but an annotation may use a name that is not defined.
+
+    From Python 3.14 on, that is valid without quotes, as for a name that only the type checker imports.
+    """
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(fn, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
+    return inspect.signature(fn, follow_wrapped=follow_wrapped)
 
 
 def check_async(fn: object, api: str) -> None:

@@ -381,6 +381,14 @@ def test_no_regular_expression_repeats_a_group_possessively() -> None:
     assert [module.name for module in MODULES if re.search(r"(?<!\\)\)[*+?]\+", module.text)] == []
 
 
+def test_signatures_are_read_in_one_place() -> None:
+    """From Python 3.14 on, `inspect.signature` can raise `NameError` for a valid function."""
+    users = [
+        module.name for module in MODULES if module.is_in("coord") and "inspect.signature(" in module.text
+    ]
+    assert users == ["coord.internal.callbacks"]
+
+
 def test_no_module_is_a_grab_bag() -> None:
     assert [name for name in NAMES if re.search(r"\b(utils?|helpers?|common|misc)\b", name)] == []
 

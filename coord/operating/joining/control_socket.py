@@ -7,7 +7,6 @@ text. The socket is a Unix socket in dataDir/coord, so only the owner of that di
 from __future__ import annotations
 
 import argparse
-import inspect
 import logging
 import os
 import sys
@@ -21,6 +20,7 @@ import trio
 
 from coord.config.loading import load_config
 from coord.errors import ConfigError, CoordError
+from coord.internal.callbacks import signature_of
 from coord.internal.local_directory import COMMANDS, DEFAULT_DATA_DIR
 from coord.internal.logs import fields
 from coord.internal.system.local_sockets import connect_in, listen_in
@@ -83,7 +83,7 @@ def _parse(request: str, commands: Commands) -> Callable[[], Awaitable[str]]:
     try:
         word, *words = request.split()
         numbers = [abs(int(number)) for number in words]
-        inspect.signature(commands[word]).bind(*numbers)
+        signature_of(commands[word]).bind(*numbers)
     except (KeyError, TypeError, ValueError):
         raise UnknownRequest(repr(request)) from None
     return partial(commands[word], *numbers)

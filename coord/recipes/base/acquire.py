@@ -8,7 +8,6 @@ kazoo says ``if lock.acquire():`` and would otherwise continue without the lock.
 from __future__ import annotations
 
 import functools
-import inspect
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -19,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, ParamSpec, Type
 import trio
 
 from coord.client.observer import Acquisition
-from coord.internal.callbacks import check_async
+from coord.internal.callbacks import check_async, signature_of
 from coord.internal.proxy_markers import holds_grant
 from coord.internal.usage_hints import ASYNC_WITH_ADVICE
 
@@ -146,7 +145,7 @@ def check_permits_not_false(permits: object) -> None:
 def acquire_method(acquire: Callable[P, AbstractAsyncContextManager[T]]) -> Callable[P, AcquireContext[T]]:
     """Decorate a method that returns an async context manager, so that it returns an `AcquireContext`."""
     name = acquire.__qualname__
-    takes_permits = "permits" in inspect.signature(acquire).parameters
+    takes_permits = "permits" in signature_of(acquire).parameters
 
     @functools.wraps(acquire)
     def acquiring(*args: P.args, **kwargs: P.kwargs) -> AcquireContext[T]:

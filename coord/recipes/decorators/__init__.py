@@ -22,7 +22,7 @@ from typing import Any, TypeVar, cast
 from uuid import UUID
 
 from coord import Client
-from coord.internal.callbacks import check_synchronous
+from coord.internal.callbacks import check_synchronous, signature_of
 from coord.internal.znode_names import znode_name
 from coord.recipes.base.names import checked_path
 from coord.recipes.decorators.call_binding import ADVICE, CallBinder
@@ -64,14 +64,14 @@ def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, 
     modules = (cls.__module__ for cls in type(zk).__mro__)
     if module := next((name for name in modules if name in ("coord.aio", "coord.blocking")), None):
         recipe = getattr(sys.modules[module], recipe.__name__)
-    for_acquire = inspect.signature(recipe.acquire).parameters.keys() - inspect.signature(recipe).parameters
+    for_acquire = signature_of(recipe.acquire).parameters.keys() - signature_of(recipe).parameters
     acquire_options = {name: value for name, value in options.items() if name in for_acquire}
     construct = functools.partial(recipe, zk, **{k: v for k, v in options.items() if k not in for_acquire})
     construct("/path")  # invalid options raise at import time
 
     def decorate(fn: F) -> F:
         _check_function(fn, api, for_threads=module == "coord.blocking")
-        _check_path(path, inspect.signature(fn), api)
+        _check_path(path, signature_of(fn), api)
         path_of = _resolver(fn, path)
 
         def guarded(*args: Any, **kwargs: Any) -> Any:
@@ -91,7 +91,7 @@ def _resolver(fn: Callable[..., Any], path: Any) -> Callable[[Any, Any], Any]:
     """Return a function that turns a caller's arguments into the path."""
     if isinstance(path, str) and "{" not in path and "}" not in path:  # it needs no arguments
         return lambda args, kwargs: path
-    signature = inspect.signature(fn)
+    signature = signature_of(fn)
     names = _names_for_function(path, signature) if callable(path) else _names_in(path)
     binder = CallBinder(fn, signature.parameters if callable(path) else _names_in(path))
 
@@ -117,7 +117,7 @@ def _names_in(path: str) -> list[str]:
 def _names_for_function(path: Callable[..., Any], signature: inspect.Signature) -> list[str] | None:
     """Return the parameters that a path function takes by name, or None if it must take them by position."""
     try:
-        path_signature = inspect.signature(path)
+        path_signature = signature_of(path)
         path_signature.bind(**signature.parameters)
     except (TypeError, ValueError):  # the names differ, or a function that is written in C has no signature
         return None

@@ -262,7 +262,9 @@ def _create_siblings(
         if flags or acl != raw_acl or not path.startswith(prefix) or path in nodes or path in contents:
             break
         name = path[slash:]
-        if not (name.isalnum() or is_valid_name(name)):  # `isalnum` is faster, and enough for most names
+        # `isalnum` is faster, but also accepts the letters above U+FFFF that this Python knows. Refusing them
+        # needs a feature level, because existing logs may have created such znodes.
+        if not (name.isalnum() or is_valid_name(name)):
             break
         contents[path] = data
     if contents:

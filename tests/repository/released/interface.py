@@ -89,7 +89,7 @@ def main() -> None:
     )
     options = parser.parse_args()
 
-    # These modules import coord, and the last one imports modules that the oldest releases do not have.
+    # These modules import coord, and the last two import modules that the oldest releases do not have.
     from tests.repository.released.chart_interface import chart_interface
     from tests.repository.released.command_interface import accepted_keys, command_interface
     from tests.repository.released.python_interface import python_interface
@@ -98,10 +98,12 @@ def main() -> None:
     lines = {*python_interface(), *command_interface(), *accepted_keys(keys, search=options.find_keys)}
     lines.update(chart_interface())
     if options.ports:
+        from tests.repository.released.recipe_output import recipe_output
         from tests.repository.released.server_interface import server_interface
 
         with tempfile.TemporaryDirectory() as directory:
             lines.update(server_interface(Path(directory), options.ports))
+            lines.update(recipe_output(Path(directory)))
     write_record(options.file, lines)
 
 

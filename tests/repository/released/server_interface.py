@@ -9,6 +9,7 @@ from __future__ import annotations
 import http.client
 import json
 import re
+import shutil
 import socket
 import struct
 import subprocess
@@ -55,6 +56,7 @@ JSON_COMMANDS = (
         "backup {directory}/backup",
         "bench --op get --op mixed --read-percent 50 -c 1 -p 20 -n 130 --keys 1 --warm-up 0",
     ),
+    *("raise-tokens --above 1", "completion bash"),
     *("shell -c 'get -w /app; set /app changed; sync /app; printwatches; history'", "reconfig -s --remove 3"),
     "yield",
 )
@@ -62,6 +64,7 @@ JSON_COMMANDS = (
 
 INSPECT_COMMANDS = (
     *("inspect {directory}/backup", "inspect {directory}/truncated", "inspect --log {directory}/1"),
+    "inspect {directory}/without-log",
     *("inspect {directory}/one/1/data", "inspect {directory}/one-killed/1/data"),
 )
 """The last two read samples of the first disk format, which have a snapshot and a torn write."""
@@ -105,6 +108,7 @@ def server_interface(directory: Path, ports: Sequence[int]) -> Iterator[str]:
             yield from _json_output(command, directory, "--server", hosts, "--json")
     yield from (f"metric {name}" for name in source_strings(CONDITIONAL_METRICS))
     (directory / "truncated").write_bytes((directory / "backup").read_bytes()[:-20])
+    shutil.copytree(directory / "1", directory / "without-log", ignore=shutil.ignore_patterns("log", "snap*"))
     unpack(FORMAT_1, directory)
     for command in INSPECT_COMMANDS:
         yield from _json_output(f"{command} --json", directory)
@@ -179,9 +183,14 @@ def running(zk: blocking.Client, timetable: blocking.Timetable) -> Iterator[None
 def _json_output(command: str, directory: Path, *options: str) -> Iterator[str]:
     name, *arguments = split(command)
     output = output_of(*options, name, *(word.format(directory=directory) for word in arguments))
+    yield from json_fields(name, output)
+
+
+def json_fields(name: str, output: str) -> Iterator[str]:
+    """Yield a line of the interface for each field in the output of the command `name`."""
     for line in output.splitlines():
         if not line.startswith("{"):
-            print(f"coord {command}: {line}", file=sys.stderr)  # an error explains a missing field
+            print(f"coord {name}: {line}", file=sys.stderr)  # an error explains a missing field
             continue
         item = json.loads(line)
         kind = f" ({item['kind']})" if name == "inspect" and "kind" in item else ""

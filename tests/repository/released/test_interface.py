@@ -33,6 +33,7 @@ RELEASES = (
     "922dc947",
     "6df5bac4",
     "fb725b02",
+    "b425e5a2",
 )
 
 NOT_FOR_PROGRAMS = {

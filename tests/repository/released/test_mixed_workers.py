@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
-RELEASE = "fb725b02d4233c6bbc70cd267c814fb1486729c7"
+RELEASE = "b425e5a2c3608d6111b2a5c980a3abd11fae174e"
 ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
 

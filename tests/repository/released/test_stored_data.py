@@ -69,6 +69,7 @@ RELEASES = (
     "922dc947",
     "6df5bac4",
     "fb725b02",
+    "b425e5a2",
 )
 """The releases that have samples, oldest first."""
 

@@ -33,6 +33,7 @@ RELEASES = {
     "0.9.0": "922dc947ff5f8e0dafd786868c1ab8c3872cea73",
     "0.10.0": "6df5bac4f157b69612c903e6484014843576e99e",
     "0.11.0": "fb725b02d4233c6bbc70cd267c814fb1486729c7",
+    "0.12.0": "b425e5a2c3608d6111b2a5c980a3abd11fae174e",
 }
 """The commits of the releases with a chart."""
 GOOD = {"backup": {"enabled": True}, "extraConfig": ["maxClientCnxns=200"]}

@@ -145,8 +145,7 @@ INTERPRETER_TESTS := tests/unit/bridge tests/integration/bridge tests/conformanc
 	tests/unit/client/test_unclosed_watches.py tests/unit/server/test_garbage_collector.py \
 	tests/integration/cli/test_interrupted.py tests/repository/released/test_interface.py
 
-test-interpreter: $(VENV)/.ready  ## the smoke tests, and the tests that depend on the interpreter's internals
-	$(PYTEST) -m "smoke and not ($(SPECIAL))"
+test-interpreter: $(VENV)/.ready  ## the tests that depend on the interpreter's internals, except for the smoke tests, which `make test` runs
 	COORD_TEST_EXTENT=quick $(PYTEST) -m "not (smoke or $(SPECIAL))" $(INTERPRETER_TESTS)
 
 WINDOWS_VERSION ?= 3.11
@@ -157,7 +156,7 @@ test-windows: $(VENV)/.ready  ## types and tests with Python for Windows, under 
 	$(BIN)/mypy --config-file tests/windows/mypy.ini
 	$(BIN)/python -m tests.windows.runner $(WINDOWS_VERSION) $(PARALLEL) -m "not ($(SLOW) or $(SPECIAL))" $(PYTEST_OPTIONS) $(WINDOWS_TESTS)
 
-matrix:  ## the wheel and `make test-all` on each supported Python, in fresh copies (needs micromamba; ONLY="3.14 debian", BUSY=1; QUICK=1 for `make test-interpreter` instead)
+matrix:  ## the demo, the wheel and `make test-all` on each supported Python, and `make test` on an unusual machine, in fresh copies (needs micromamba and root; ONLY="3.14 debian unusual", BUSY=1; QUICK=1 for `make test test-interpreter` instead of `make test-all`)
 	.ci/matrix $(if $(BUSY),--busy) $(if $(QUICK),--quick) $(ONLY)
 
 nightly: lint  ## all long runs, one at a time; a failure does not stop the others (several hours)

@@ -10,6 +10,7 @@ import pytest
 from coord.__main__ import main
 from coord.config.loading import load_config
 from coord.operating.commands import ensemble
+from coord.operating.takeover import coord_files
 from coord.server.disk.log_volume import require_log_volume
 from coord.server.disk.recovery import recover
 from coord.storage.damaged_log import read_valid_records
@@ -77,15 +78,35 @@ def test_another_users_directory_is_not_an_obstacle(tmp_path, zoo_cfg):
             assert recovered.machine.zxid == 0
 
 
-def test_a_migration_does_not_ignore_an_unreadable_epoch(tmp_path, zoo_cfg, capsys):
+def test_a_migration_does_not_need_the_accepted_epoch(tmp_path, zoo_cfg):
     unpacked(SAMPLE, tmp_path)
     epoch = tmp_path / "version-2/acceptedEpoch"
     epoch.unlink(missing_ok=True)
     epoch.mkdir()  # Nobody can read a directory as a file.
-    assert main(["migrate", str(tmp_path), str(zoo_cfg)]) == 1
-    assert "acceptedEpoch" in capsys.readouterr().err
-    epoch.rmdir()
     assert main(["migrate", str(tmp_path), str(zoo_cfg)]) == 0
+
+
+def test_an_export_names_the_directory_that_it_cannot_list(tmp_path, zoo_cfg, capsys):
+    target = tmp_path / "version-2"
+    with failing("scandir", target, errno.EACCES):
+        assert main(["migrate", str(zoo_cfg), "--to-zookeeper", str(tmp_path)]) == 1
+    assert f"{target}: Permission denied" in capsys.readouterr().err
+
+
+@pytest.mark.posix("a takeover needs Linux")
+def test_a_takeover_refuses_at_once_if_it_could_not_delete_a_directory(tmp_path, zoo_cfg):
+    config = load_config(zoo_cfg)
+    foreign = tmp_path / "data/coord/foreign"
+    foreign.mkdir(parents=True)
+    with (
+        failing("scandir", foreign, errno.EACCES),
+        pytest.raises(StorageFailed) as raised,
+        coord_files.reserve_directories(config),
+    ):
+        pass
+    assert raised.value.file == foreign
+    with coord_files.reserve_directories(config):
+        assert foreign.exists()
 
 
 def test_an_ensemble_does_not_replace_a_configuration_that_it_cannot_see(tmp_path):

@@ -22,3 +22,12 @@ def unix_time() -> float:
     origin = _virtual_time_origin.get(time.time() - trio.current_time())
     _virtual_time_origin.set(origin)
     return origin + trio.current_time()
+
+
+def server_time() -> float:
+    """Return the Unix time to compare with a znode's timestamps. It is virtual only if this trio loop already
+    has such a time, as it does with a test server. A real server's time does not follow a mock clock."""
+    try:
+        return _virtual_time_origin.get() + trio.current_time()
+    except LookupError:
+        return time.time()

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import time
 
 import pytest
 import trio
@@ -13,6 +14,7 @@ from trio.testing import MockClock
 
 import coord
 from coord import Client
+from coord.internal.wall_time import server_time
 from coord.recipes.queues.backoff import NextItem, retry_delay
 from coord.recipes.queues.choice import EntryState, ItemChooser
 from coord.wire.records import Op
@@ -103,6 +105,12 @@ async def test_a_new_consumer_follows_virtual_time(autojump_clock: MockClock) ->
             await trio.sleep(3)
             (item,) = await a_queue(world.zk).pending()
             assert item.held_for == pytest.approx(3, abs=1)
+
+
+async def test_a_mock_clock_does_not_move_a_real_servers_time(autojump_clock: MockClock) -> None:
+    before = server_time()
+    await trio.sleep(3600)
+    assert before <= server_time() <= time.time()
 
 
 async def test_another_consumer_delays_it_too(autojump_clock: MockClock) -> None:

@@ -7,6 +7,7 @@ entry.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
@@ -15,7 +16,6 @@ from coord import ACL, BadVersion, Client, GetData, NoAuth, NodeExists, NoNode, 
 from coord.client.compound_operations import read_many
 from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry, idempotent
-from coord.internal.wall_time import server_time
 from coord.recipes.errors import OutcomeUnknown
 from coord.recipes.queues.dead_letters import tries_of
 from coord.recipes.queues.layout import (
@@ -124,7 +124,7 @@ class _ItemReader:
         for name, result in zip(held, results, strict=True):
             if isinstance(result, tuple):
                 lock = result[1]
-                held_for = max(0.0, server_time() - lock.ctime / 1000)
+                held_for = max(0.0, time.time() - lock.ctime / 1000)
                 held[name] = replace(held[name], session_id=lock.ephemeral_owner, held_for=held_for)
         return [held.get(item.name, item) for item in items]
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from dataclasses import dataclass
 
 from coord import Client, NoAuth, NoNode
 from coord.client.compound_operations import first_children
-from coord.internal.wall_time import server_time
 from coord.recipes.queues.layout import (
     INT32_MAX,
     QueueLayout,
@@ -45,7 +45,7 @@ async def read_status(zk: Client, layout: QueueLayout) -> QueueStatus:
         locks, _ = await children_of(zk, layout.taken)
         held = len(set(locks).intersection(entries))
         _, aside = await children_of(zk, layout.dead_letters, 1)
-    now_ms = server_time() * 1000
+    now_ms = time.time() * 1000
     starts = [due_ms for due_ms, _, _ in parse_delayed(first_delayed) if due_ms <= now_ms]
     starts += await _first_ctime(zk, layout, sorted(entries, key=number_of))
     oldest_age = max(0.0, now_ms - min(starts)) / 1000 if starts else None

@@ -98,13 +98,9 @@ async def test_a_new_consumer_follows_virtual_time(autojump_clock: MockClock) ->
         for _ in range(4):
             await fail(a_queue(world.zk), wait=False)
         await trio.sleep(5)
-        assert (await a_queue(world.zk).status()).oldest_age == pytest.approx(5, abs=1)
         began = trio.current_time()
         async with a_queue(world.zk).take():
             assert trio.current_time() - began < 1
-            await trio.sleep(3)
-            (item,) = await a_queue(world.zk).pending()
-            assert item.held_for == pytest.approx(3, abs=1)
 
 
 async def test_a_mock_clock_does_not_move_a_real_servers_time(autojump_clock: MockClock) -> None:

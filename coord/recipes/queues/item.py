@@ -355,7 +355,10 @@ class Item:
             try:
                 await consumption.commit()
             except NoNode as error:
-                error.__context__ = None  # this error is in a cycle, and would keep the job's failure
+                # This error is in a cycle, and would keep the job's failure. With Python 3.12, its traceback
+                # leads there, too, through the frames of its callers.
+                error.__context__ = None
+                error.__traceback__ = None
                 await self._dead_letters.create_parent()
         self._dead_letters.log_set_aside(self.name, self.tries)
 

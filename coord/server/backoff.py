@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import random
-
 import trio
 
 from coord.internal.doubling_pause import DoublingPause
+from coord.internal.randomness import system_random
 
 
 class Backoff:
@@ -26,7 +25,7 @@ class Backoff:
 
     async def pause(self, *, elapsed: float = 0.0) -> None:
         """`elapsed` seconds count as a part of the pause that has already passed."""
-        seconds = self._delay.take() * random.uniform(0.5, 1)
+        seconds = self._delay.take() * system_random.uniform(0.5, 1)
         self._interrupt = trio.Event()
         with trio.move_on_after(max(0.0, seconds - elapsed)):
             await self._interrupt.wait()

@@ -82,7 +82,8 @@ SANS_IO_PACKAGES = ("coord.wire", "coord.state", "coord.zab", "coord.replica")
 SANS_IO_DECLARATION = re.compile(r"\bSans-I/O[.:;]")
 """A module in any other package puts this into its docstring to be held to the same rule."""
 WAITING = {"trio", "trio_util", "asyncio", "threading", "select", "selectors", "socket", "ssl", "subprocess"}
-CHANCE = {"time", "random", "secrets", "uuid", "tempfile"}
+CHANCE = {"time", "random", "secrets", "uuid", "tempfile", "coord.internal.randomness"}
+GLOBAL_RANDOM = re.compile(r"import random\b|from random import .*\b[a-z]")
 FILES = {"os", "shutil", "fcntl", "mmap"}
 
 STORED_DATA = (
@@ -299,7 +300,9 @@ def test_sans_io_modules_do_no_io() -> None:
         if module.is_in("coord.storage"):
             forbidden = WAITING | CHANCE
         offenders += [
-            f"{module.name} imports {name}" for name in module.imports() if name.split(".")[0] in forbidden
+            f"{module.name} imports {name}"
+            for name in module.imports()
+            if {name, name.split(".")[0]} & forbidden
         ]
         if forbidden and any(isinstance(node, ast.AsyncFunctionDef | ast.Await) for node in module.nodes):
             offenders.append(f"{module.name} awaits")
@@ -387,6 +390,18 @@ def test_signatures_are_read_in_one_place() -> None:
         module.name for module in MODULES if module.is_in("coord") and "inspect.signature(" in module.text
     ]
     assert users == ["coord.internal.callbacks"]
+
+
+def test_no_module_uses_the_programs_random_numbers() -> None:
+    """Use `coord.internal.randomness`, or a `Random` of your own."""
+    offenders = [
+        f"{module.name}:{node.lineno}"
+        for module in MODULES
+        if module.is_in("coord", "recipes", "pytest_coord")
+        for node in module.nodes
+        if isinstance(node, ast.Import | ast.ImportFrom) and GLOBAL_RANDOM.match(ast.unparse(node))
+    ]
+    assert offenders == []
 
 
 def test_no_module_is_a_grab_bag() -> None:

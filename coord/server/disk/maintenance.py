@@ -13,7 +13,6 @@ startup and then daily.
 from __future__ import annotations
 
 import logging
-import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -23,6 +22,7 @@ from typing import Final, TypeAlias
 import trio
 
 from coord.internal.logs import fields
+from coord.internal.randomness import system_random
 from coord.internal.system.processes import CAN_FORK
 from coord.replica.log_throttle import LogThrottle
 from coord.replica.members.digest_check import StateDiverged
@@ -187,7 +187,7 @@ class Scrubber:
         """Scrub periodically and on request, forever. Raises `StorageFailed`."""
         pause = FIRST_SCRUB_SECONDS
         while True:
-            with trio.move_on_after(pause * random.uniform(0.8, 1)):  # jitter spreads out the members
+            with trio.move_on_after(pause * system_random.uniform(0.8, 1)):  # jitter spreads out the members
                 await self._requested.wait()
             is_healthy = await self.scrub()
             await trio.sleep(SCRUB_PAUSE_SECONDS)

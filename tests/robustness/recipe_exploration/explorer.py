@@ -6,7 +6,6 @@ requests are invisible to the others, so these steps cover all orders that matte
 
 from __future__ import annotations
 
-import random
 import time
 from contextlib import AsyncExitStack
 from math import inf
@@ -38,6 +37,7 @@ from tests.robustness.recipe_exploration.server import (
     MemoryServer,
     ScheduledNetwork,
 )
+from tests.support.seeds import seeded_choices
 
 TIMEOUT_SECONDS: Final = 600.0
 """Long enough for several consecutive session expiries."""
@@ -49,9 +49,10 @@ def run_schedule(recipe: str, contenders: int, schedule: Schedule) -> CriticalSe
     """Raise an error, usually an AssertionError in a group, if the recipe violates its guarantee."""
     trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING = True
     trio._core._run._r.seed(0)
-    random.seed(0)
     section = CriticalSection()
-    trio.run(_run_contenders, recipe, contenders, schedule, section, clock=MockClock(autojump_threshold=0))
+    clock = MockClock(autojump_threshold=0)
+    with seeded_choices(0):
+        trio.run(_run_contenders, recipe, contenders, schedule, section, clock=clock)
     return section
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections import Counter
 
 import pytest
@@ -13,6 +12,7 @@ from coord.state import selection
 from coord.wire.records import Op
 from recipes import CURATOR, KAZOO, Queue, Semaphore
 from tests.support.extent import NIGHTLY
+from tests.support.seeds import seeded_choices
 from tests.unit.recipes.faults import open_world
 
 PATH = "/line"
@@ -106,18 +106,18 @@ async def test_an_item_is_found_behind_unusable_children(is_complete, monkeypatc
 @pytest.mark.slow
 @pytest.mark.parametrize("is_shared", [False, True], ids=["processes", "tasks"])
 async def test_ten_consumers_lose_few_races(is_shared):
-    random.seed(1)
-    async with open_world(1 if is_shared else 10) as world:
-        await a_queue(world.zk).put_all([b"%03d" % number for number in range(300)])
-        queues = [a_queue(member.zk) for member in world.members] * (10 if is_shared else 1)
-        await cost(world.members, *[repeat(queue.take, 5) for queue in queues])
-        requests, _ = await cost(world.members, *[repeat(queue.take, 10) for queue in queues])
-        assert requests.total() / 100 < 8.5
-        assert not requests[Op.SYNC]
-        await take_one(queues[0])  # this list still shows the changes of the others
-        alone = [await take_one(queues[0]) for _ in range(5)]
-        assert max(alone) < await take_one(a_queue(world.zk)), "a single consumer skips no item"
-        assert alone == sorted(alone)
+    with seeded_choices(1):
+        async with open_world(1 if is_shared else 10) as world:
+            await a_queue(world.zk).put_all([b"%03d" % number for number in range(300)])
+            queues = [a_queue(member.zk) for member in world.members] * (10 if is_shared else 1)
+            await cost(world.members, *[repeat(queue.take, 5) for queue in queues])
+            requests, _ = await cost(world.members, *[repeat(queue.take, 10) for queue in queues])
+            assert requests.total() / 100 < 8.5
+            assert not requests[Op.SYNC]
+            await take_one(queues[0])  # this list still shows the changes of the others
+            alone = [await take_one(queues[0]) for _ in range(5)]
+            assert max(alone) < await take_one(a_queue(world.zk)), "a single consumer skips no item"
+            assert alone == sorted(alone)
 
 
 async def test_an_uncontended_permit_takes_six_requests():

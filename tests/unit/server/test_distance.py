@@ -5,7 +5,6 @@ These tests run in virtual time. A join needs disks, so its test is in ``tests/i
 
 from __future__ import annotations
 
-import random
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -13,6 +12,7 @@ import pytest
 import trio
 
 import coord
+from coord.internal.randomness import system_random
 from coord.replica.members.peer_info import PeerInfo
 from coord.security.sasl_settings import SaslSettings
 from coord.server.disk.recovery import PEER_WAIT_MS
@@ -176,7 +176,7 @@ async def test_an_observer_joins(clock, regions, tls):
 async def test_an_empty_member_is_contacted_before_it_bootstraps(clock, regions, tls, monkeypatch, delay):
     """Member 1 has an outdated list without the others. It starts `delay` seconds after it has refused a
     connection of member 2, whose pauses are as long as possible."""
-    monkeypatch.setattr(random, "uniform", max)
+    monkeypatch.setattr(system_random, "uniform", max)
     regions.round_trip = FAR
     async with trio.open_nursery() as nursery:
         configs = configs_of(2)

@@ -28,6 +28,7 @@ from tests.robustness.simulation.recipes.network import HOSTS, SESSION_SECONDS, 
 from tests.robustness.simulation.recipes.scenarios import SCENARIOS
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
 from tests.support.leftovers import leftovers
+from tests.support.seeds import seeded_choices
 
 TICK_SECONDS: Final = 2.0
 SCAN_MS: Final = 2000
@@ -131,9 +132,9 @@ def repeatable(seed: int, clock: MockClock) -> Iterator[None]:
     Worker threads would finish at any virtual time, so their work runs in the event loop.
     """
     entropy = random.Random(seed)
-    random.seed(seed)
     trio._core._run._r.seed(seed)
     with ExitStack() as stack:
+        stack.enter_context(seeded_choices(seed))
         stack.enter_context(patch.object(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True))
         stack.enter_context(patch.object(os, "urandom", entropy.randbytes))
         stack.enter_context(patch.object(random, "_urandom", entropy.randbytes))

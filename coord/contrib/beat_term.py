@@ -10,7 +10,6 @@ its outcome is known. `coord.contrib.celery` decides what is due.
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
@@ -33,9 +32,10 @@ from coord.internal.run_history import (
     worker_name,
 )
 from coord.internal.run_outcomes import DONE, FAILED, INTERRUPTED, RUNNING, SKIPPED, WAITING
+from coord.internal.safe_logger import SafeLogger
 from coord.internal.znode_names import znode_name
 
-logger = logging.getLogger("coord.contrib")
+logger = SafeLogger("coord.contrib")
 
 SKEW_SECONDS_MAX: Final = 60.0
 """The maximum difference between the clocks of this host and the server."""

@@ -11,7 +11,6 @@ Synopsis::
 
 from __future__ import annotations
 
-import logging
 import os
 import pickle
 import socket
@@ -44,10 +43,11 @@ from coord.blocking import Client, Lock, Party, TooSlowError, connect, fail_afte
 from coord.client.environment import ACCESS_VARIABLES, options_from_environment
 from coord.contrib.configured_server import configured_server, environment_applies_to, with_preference
 from coord.internal.retry import Retry
+from coord.internal.safe_logger import SafeLogger
 from coord.internal.urgent_warning import warn
 from coord.internal.znode_names import znode_name
 
-logger = logging.getLogger("coord.contrib")
+logger = SafeLogger("coord.contrib")
 
 T = TypeVar("T")
 

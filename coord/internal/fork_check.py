@@ -10,7 +10,6 @@ notices that by the process id. Code calls it before it creates a client, or use
 
 from __future__ import annotations
 
-import logging
 import os
 import threading
 from collections.abc import Callable
@@ -18,10 +17,11 @@ from typing import Final
 
 import trio
 
+from coord.internal.safe_logger import SafeLogger
 from coord.internal.signal_safe import call_locked
 from coord.internal.urgent_warning import warn
 
-logger = logging.getLogger("coord.client")
+logger = SafeLogger("coord.client")
 
 _process = object()
 _pid = os.getpid()

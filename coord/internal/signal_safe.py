@@ -8,7 +8,6 @@ a lock in that way.
 
 from __future__ import annotations
 
-import logging
 import socket
 from collections import deque
 from collections.abc import Callable
@@ -19,9 +18,11 @@ from typing import Final, TypeVar
 
 import trio
 
+from coord.internal.safe_logger import SafeLogger
+
 T = TypeVar("T")
 
-logger = logging.getLogger("coord.client")
+logger = SafeLogger("coord.client")
 
 Scheduler = Callable[[Callable[[], object]], bool]
 """Schedules a function in a trio run, from any thread. Returns False if the run has ended."""
@@ -46,8 +47,7 @@ def call_isolated(fn: Callable[..., object], *args: object) -> None:
     try:
         fn(*args)
     except Exception:
-        with suppress(Exception):  # the error may have come from a logging filter
-            logger.exception("unexpected error in coord's background thread")
+        logger.exception("unexpected error in coord's background thread")
 
 
 class _SelfClosingSocket(socket.socket):

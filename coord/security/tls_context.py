@@ -5,7 +5,6 @@ Errors are raised as `ConfigError`, and name the file or the setting.
 
 from __future__ import annotations
 
-import logging
 import re
 import ssl
 from collections.abc import Callable, Iterable
@@ -14,10 +13,11 @@ from pathlib import Path
 from typing import Final
 
 from coord.errors import ConfigError
+from coord.internal.safe_logger import SafeLogger
 from coord.security.key_stores import as_pem, has_revocation_list, trusted_certificates
 from coord.security.tls_settings import ClientAuth, Store, TlsSettings
 
-log = logging.getLogger("coord.security")
+log = SafeLogger("coord.security")
 
 _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 """Older versions are insecure, and Java has disabled them, too."""

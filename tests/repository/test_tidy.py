@@ -404,6 +404,14 @@ def test_no_module_uses_the_programs_random_numbers() -> None:
     assert offenders == []
 
 
+def test_the_code_that_runs_in_programs_uses_safe_loggers() -> None:
+    """An error of the program's log filter must not end a background task."""
+    packages = ("coord.client", "coord.recipes", "coord.bridge", "coord.contrib", "coord.security")
+    assert [
+        module.name for module in MODULES if module.is_in(*packages) and "getLogger(" in module.text
+    ] == []
+
+
 def test_no_module_is_a_grab_bag() -> None:
     assert [name for name in NAMES if re.search(r"\b(utils?|helpers?|common|misc)\b", name)] == []
 

@@ -1,0 +1,73 @@
+"""An error of the program's logging does not reach coord's code, and records stay as they are."""
+
+from __future__ import annotations
+
+import logging
+import sys
+
+import pytest
+
+import coord
+from coord.internal.safe_logger import SafeLogger
+from coord.testing import embedded_server
+from recipes import Queue
+
+logger = SafeLogger("coord.client")
+
+
+def fail(*_, **__):
+    raise LookupError("there is no request")
+
+
+def test_a_record_has_its_name_fields_and_caller(caplog):
+    line = sys._getframe().f_lineno + 1
+    logger.warning("%d left", 3, extra={"path": "/a"})
+    (record,) = caplog.records
+    assert (record.name, record.getMessage(), record.path) == ("coord.client", "3 left", "/a")
+    assert (record.pathname, record.lineno) == (__file__, line)
+
+
+@pytest.mark.parametrize("part", ["filter", "handler", "record factory"])
+def test_an_error_is_reported_like_that_of_a_handler(monkeypatch, capsys, part):
+    if part == "filter":
+        monkeypatch.setattr(logger.logger, "filters", [fail])
+    elif part == "handler":
+        monkeypatch.setattr(logger.logger, "handlers", [logging.Handler()])  # Its `emit` raises.
+    else:
+        monkeypatch.setattr(logging, "_logRecordFactory", fail)
+    logger.warning("%d left", 3)
+    report = capsys.readouterr().err
+    assert report.startswith("--- Logging error ---\nTraceback")
+    assert report.endswith("Message: '%d left'\nArguments: (3,)\n")
+
+    monkeypatch.setattr(logging, "raiseExceptions", False)
+    logger.warning("%d left", 3)
+    assert capsys.readouterr().err == ""
+
+
+def test_an_interruption_is_not_caught(monkeypatch):
+    monkeypatch.setattr(logger.logger, "filters", [sys.exit])
+    with pytest.raises(SystemExit):
+        logger.warning("stop")
+
+
+async def test_a_client_and_a_recipe_survive_a_filter(monkeypatch, capsys, autojump_clock):
+    for name in ("coord.client", "recipes"):
+        monkeypatch.setattr(logging.getLogger(name), "filters", [fail])
+    tries = []
+
+    async def work(item):
+        tries.append(item.tries)
+        if item.tries == 1:
+            raise OSError("the job has failed")
+        queue.stop()
+
+    async with embedded_server() as server, coord.connect(server.connect_string) as zk:
+        await server.stop()
+        await server.advance(5)
+        await server.start()
+        queue = Queue(zk, "/jobs")
+        await queue.put(b"item")
+        await queue.run(work)
+    assert tries == [1, 2]
+    assert "no connection to" in capsys.readouterr().err

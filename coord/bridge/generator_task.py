@@ -19,7 +19,6 @@ import trio
 
 from coord.bridge.calls import TaskCall
 from coord.bridge.portal import Portal
-from coord.errors import ClientClosed
 from coord.internal.proxy_markers import internal_members
 
 
@@ -96,7 +95,7 @@ class GeneratorTask:
 
     def _start(self) -> None:
         if self._portal.closing:
-            raise ClientClosed
+            raise self._portal.closed_error()
         self._has_started = True
         self.task = TaskCall(self._portal, self._run)
         self._portal.blocks[self] = None

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import socket
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from threading import RLock
 from typing import Final, TypeVar
@@ -83,11 +83,18 @@ class Inbox:
         self._signalled_at = -1
         """The value of `_wakeups` before the last write. While the two are equal, a wakeup is pending."""
 
-    def open(self) -> None:
-        """Serve the inbox until the current trio run ends."""
+    @contextmanager
+    def serving(self) -> Iterator[None]:
+        """Serve the inbox during the block, even if trio cancels the whole run: its tasks may need a message
+        from another thread in order to end."""
         self._wakeup = _Wakeup()
         _inbox.set(self)
-        trio.lowlevel.spawn_system_task(self._serve, self._wakeup)
+        scope = trio.CancelScope(shield=True)
+        trio.lowlevel.spawn_system_task(self._serve, self._wakeup, scope)
+        try:
+            yield
+        finally:
+            scope.cancel()
 
     def close(self) -> None:
         """Refuse further functions, and call the pending ones. Only for the trio thread."""
@@ -108,8 +115,8 @@ class Inbox:
             self._signalled_at = wakeups  # after the write, so that the next call repeats an interrupted one
         return True
 
-    async def _serve(self, wakeup: _Wakeup) -> None:
-        try:
+    async def _serve(self, wakeup: _Wakeup, scope: trio.CancelScope) -> None:
+        with closing(self), scope:
             while True:
                 await trio.lowlevel.wait_readable(wakeup.reader)
                 try:
@@ -118,8 +125,6 @@ class Inbox:
                     continue
                 self._wakeups += 1
                 self._call_pending()
-        finally:
-            self.close()
 
     def _call_pending(self) -> None:
         while self.pending:

@@ -91,6 +91,7 @@ class ForkedStream:
 def _fork(run: Callable[[int], None]) -> tuple[int, int]:
     """Fork a child that calls `run` with a pipe's write end and exits. Return its pid and the read end."""
     require_spare_descriptors()
+    server = os.getpid()
     try:
         reading, writing = os.pipe()
     except OSError as error:
@@ -101,16 +102,15 @@ def _fork(run: Callable[[int], None]) -> tuple[int, int]:
             warnings.simplefilter("ignore", DeprecationWarning)
             pid = os.fork()
         if pid == 0:
-            status = 1
-            try:
-                run(writing)
-                status = 0
-            finally:
-                os._exit(status)
-    except OSError as error:
+            run(writing)
+            os._exit(0)
+    except Exception as error:  # A debugger's wrapper of `os.fork` can raise anything, in either process.
         os.close(reading)
-        raise ProcessFailed(f"the child process cannot be started: {error.strerror}") from error
+        reason = getattr(error, "strerror", None) or error
+        raise ProcessFailed(f"the child process cannot be started: {reason}") from error
     finally:
+        if os.getpid() != server:  # The child must never continue as a second server.
+            os._exit(1)
         os.close(writing)
     return pid, reading
 

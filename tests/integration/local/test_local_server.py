@@ -230,12 +230,12 @@ def test_terminal_signals_do_not_reach_a_starting_server(directory: Path, number
 
 
 WITHOUT_SETSID = """
-import os
+import os, posix
 def posix_spawn(*arguments, real=os.posix_spawn, **options):
     if options.get("setsid"):
         raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
     return real(*arguments, **options)
-os.posix_spawn = posix_spawn
+os.posix_spawn = posix.posix_spawn = posix_spawn
 """
 MANY_FILES = """
 import os, resource

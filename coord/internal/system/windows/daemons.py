@@ -12,6 +12,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from coord.internal.child_python import without_debugger
 from coord.internal.system.windows import jobs
 
 assert sys.platform == "win32"
@@ -36,11 +37,12 @@ def start_daemon(command: Sequence[str], environment: Mapping[str, str], output:
             creationflags=flags | subprocess.CREATE_NO_WINDOW | subprocess.CREATE_NEW_PROCESS_GROUP,
         )
 
-    try:
-        with jobs.breakaway_allowed():
-            daemon = start(subprocess.CREATE_BREAKAWAY_FROM_JOB)
-    except PermissionError:  # This program's job forbids that, so the daemon ends with the job.
-        daemon = start(0)
+    with without_debugger():  # The daemon outlives the debug session.
+        try:
+            with jobs.breakaway_allowed():
+                daemon = start(subprocess.CREATE_BREAKAWAY_FROM_JOB)
+        except PermissionError:  # This program's job forbids that, so the daemon ends with the job.
+            daemon = start(0)
     daemon.returncode = 0  # Nobody waits for it, which `Popen` would report with a warning.
     return daemon.pid
 

@@ -3,7 +3,8 @@
 Such a proxy is *rebindable*: its slots `_portal` and `_real` may be empty, and `Proxy.__getattr__` then fills
 them from its `Binding`. All rebindable proxies share one portal, which starts when the first of them is used.
 Their slots are emptied in a forked child, and when that portal closes, as those of `coord.testing` do.
-`coord.testing.redirect` moves one client and its recipes to another portal, through their `Placement`.
+A client that names a test server uses that server's portal instead, as does one that `coord.testing.redirect`
+has moved there. Its `Placement` says so.
 A proxy calls `refresh_bindings` before each call, because not every fork or exit is announced in time.
 """
 
@@ -33,15 +34,29 @@ _watched_portals: Final[WeakSet[Portal]] = WeakSet()
 def shared_portal() -> Portal:
     if (portal := _shared.get("portal")) is None:
         portal = _shared.setdefault("portal", default_portal())
-        if portal not in _watched_portals:
-            _watched_portals.add(portal)
-            portal.submit(trio.sleep_forever).add_done_callback(lambda _: _on_closed(portal))
+        _watch(portal)
     return portal
 
 
+def _watch(portal: Portal) -> None:
+    """Empty the portal's proxies when it closes."""
+    if portal not in _watched_portals:
+        _watched_portals.add(portal)
+        portal.submit(trio.sleep_forever).add_done_callback(lambda _: _on_closed(portal))
+
+
 def _on_closed(portal: Portal) -> None:
-    if portal is _shared.get("portal") and not portal.is_exiting:
+    if portal.is_exiting:
+        return
+    if portal is _shared.get("portal"):
         _abandon_portal()
+    else:
+        _forget_blocks(portal)
+        _unbind_each([proxy for proxy in _live_proxies() if _is_placed_in(portal, proxy._binding)])
+
+
+def _is_placed_in(portal: Portal, binding: Binding) -> bool:
+    return any(placement.own_portal is portal for placement in binding.placements)
 
 
 def refresh_bindings() -> None:
@@ -60,8 +75,10 @@ def _runs_exit_handlers() -> bool:
 class Placement:
     """Says in which portal one lazy client and its recipes live."""
 
-    def __init__(self) -> None:
-        self.own_portal: Portal | None = None
+    def __init__(self, own_portal: Portal | None = None) -> None:
+        self.own_portal = own_portal
+        if own_portal is not None:
+            _watch(own_portal)
 
     @property
     def has_own_portal(self) -> bool:

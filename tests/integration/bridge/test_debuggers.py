@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 
+from coord.internal.child_python import without_debugger
 from coord.testing import server_in_thread
 from coord.testing.threads import ServerHandle
+from tests.integration.local.local_servers import kill_servers, servers_of
 from tests.support.debugger import debugging
 
 pytest.importorskip("debugpy", reason="the environments for Windows and for the oldest versions lack debugpy")
@@ -54,6 +59,16 @@ with connect(sys.argv[1], timeout={SESSION_SECONDS}) as zk, Lock(zk, "/lock") as
     done.set()  # breakpoint
     reader.join()
     grant.verify()
+"""
+
+HELPER_PROCESS = """
+import subprocess, sys
+from coord.internal.child_python import without_debugger
+
+with without_debugger():
+    code = "import sys; print('pydevd' in sys.modules)"
+    output = subprocess.check_output([sys.executable, "-c", code], text=True)
+pass  # breakpoint
 """
 
 CALLBACKS = """
@@ -145,3 +160,35 @@ def test_breakpoints_in_callbacks_and_their_threads_are_hit(server: ServerHandle
             debugger.resume()
         assert debugger.wait_for_breakpoint() == "on_lost"
         debugger.finish()
+
+
+@pytest.mark.posix("finds the server by its command line")
+def test_the_first_example_starts_its_server_outside_the_debugger(tmp_path: Path) -> None:
+    readme = (Path(__file__).parents[3] / "README.md").read_text(encoding="utf-8")
+    example = readme.split("```python\n")[1].partition("```")[0]
+    directory = tmp_path / "data"
+    source = example.replace('connect("local:")', f'connect("local:{directory}")')
+    assert source != example
+    try:
+        with debugging(saved(tmp_path, f"{source}pass  # breakpoint\n")) as debugger:
+            debugger.wait_for_breakpoint()
+            debugger.finish()
+        assert "fencing token" in debugger.output
+        (server,) = servers_of(directory)
+        assert "pydevd" not in subprocess.check_output(["ps", "-ww", "-o", "args=", str(server)], text=True)
+    finally:
+        kill_servers(tmp_path)
+
+
+def test_a_helper_process_starts_outside_the_debugger(tmp_path: Path) -> None:
+    """This debugger attaches to no child, so one that waited for it would never print."""
+    with debugging(saved(tmp_path, HELPER_PROCESS)) as debugger:
+        debugger.wait_for_breakpoint()
+        assert debugger.evaluate("output.strip()") == "'False'"
+        debugger.finish()
+
+
+def test_a_debugger_may_lack_the_function_for_that(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "pydevd", ModuleType("pydevd"))
+    with without_debugger():
+        assert subprocess.check_output([sys.executable, "-c", "print(1)"]).strip() == b"1"

@@ -363,3 +363,37 @@ async def test_an_attempt_completes_a_wait_whose_condition_is_true():
         assert await succeeds(event.wait)
         assert await succeeds(lambda: AsyncValue(1).wait_value(1))
         assert await succeeds(longest_wait)
+
+
+UNDER_A_LOCK_PROFILER = """
+import asyncio, threading
+
+class ProfiledRLock:
+    def __init__(self, plain=threading.RLock):
+        self._lock = plain()
+    def __getattr__(self, name):
+        return getattr(self._lock, name)
+    def __enter__(self):
+        return self._lock.__enter__()
+    def __exit__(self, *details):
+        return self._lock.__exit__(*details)
+
+threading.RLock = ProfiledRLock
+from coord import aio, blocking
+from coord.testing import server_in_thread
+
+async def main(hosts):
+    async with aio.connect(hosts) as zk, aio.Lock(zk, "/lock"):
+        print("granted")
+
+with server_in_thread() as server:
+    with blocking.connect(server.connect_string) as zk, blocking.Lock(zk, "/lock"):
+        print("granted")
+    asyncio.run(main(server.connect_string))
+"""
+
+
+@pytest.mark.slow
+def test_the_lock_of_trios_entry_queue_can_be_replaced() -> None:
+    command = [sys.executable, "-c", UNDER_A_LOCK_PROFILER]
+    assert subprocess.check_output(command, text=True, timeout=WAIT_SECONDS).split() == ["granted"] * 2

@@ -65,6 +65,15 @@ for _ in range(2):
 """
 
 
+PLAIN_LOCK = """
+import sys
+from coord import blocking
+
+with blocking.connect(sys.argv[1]) as zk, blocking.Lock(zk, "/lock"):
+    print("granted")
+"""
+
+
 def run_without(name, program, server, directory):
     """Run `program` with a copy of trio that does not have `name`."""
     copy = shutil.copytree(Path(trio.__file__).parent, directory / "trio", ignore=lambda *_: ["_tests"])
@@ -94,3 +103,8 @@ def test_a_forked_child_warns_once_and_locks_without_clear_worker_threads(coord_
     result = run_without("clear_worker_threads", FORK_WITHOUT_HANDLERS, coord_server, tmp_path)
     assert result.stdout.splitlines() == ["granted", "granted"]
     assert result.stderr.count("cannot discard the parent's worker threads") == 1
+
+
+def test_a_lock_works_without_reentry_queue(coord_server, tmp_path):
+    result = run_without("_reentry_queue", PLAIN_LOCK, coord_server, tmp_path)
+    assert (result.stdout, result.stderr) == ("granted\n", "")

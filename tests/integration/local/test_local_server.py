@@ -242,7 +242,13 @@ import os, resource
 resource.setrlimit(resource.RLIMIT_NOFILE, (2048, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 files = [os.open(os.devnull, os.O_RDONLY) for _ in range(1100)]
 """
+OTHER_DEBUGGER = """
+import os, sys, types
+sys.modules["pydevd"] = types.ModuleType("pydevd")
+os.posix_spawn = lambda *arguments, **options: os._exit(1)  # It would run the child under the debugger.
+"""
 PRELUDES = {
+    "another debugger": OTHER_DEBUGGER,
     "conda and uWSGI": f"{WITHOUT_SETSID}import sys; sys.executable = '/usr/bin/env'",
     "many files": MANY_FILES,
     "no standard streams": "import os, sys; sys.stdout = open(os.dup(1), 'w'); os.closerange(0, 3)",

@@ -1,0 +1,44 @@
+"""The child of a server's fork never continues as the server, whatever a wrapper of `os.fork` raises."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.waiting import WAIT_SECONDS
+
+pytestmark = [pytest.mark.slow, pytest.mark.posix("forks the server, which Windows cannot do")]
+
+PROGRAM = """
+import os, trio
+from coord.server.disk.background_process import ProcessFailed
+from coord.server.disk.forked_process import ForkedProcess
+
+def fork(real=os.fork):
+    if (pid := real()) == 0 and {error}:
+        raise {error}
+    return pid
+
+async def main():
+    try:
+        os.write(1, b"%d " % await ForkedProcess(lambda: 1).result())
+    except ProcessFailed:
+        os.write(1, b"failed ")
+    finally:
+        os.write(1, b"continued")
+
+os.fork = fork
+trio.run(main)
+"""
+
+
+@pytest.mark.parametrize(
+    ("error", "result"),
+    [("ConnectionRefusedError", "failed"), ("RuntimeError", "failed"), ("SystemExit", "failed"), (None, "1")],
+)
+def test_only_the_parent_continues(error, result):
+    command = [sys.executable, "-c", PROGRAM.format(error=error)]
+    output = subprocess.check_output(command, text=True, timeout=WAIT_SECONDS)
+    assert output == f"{result} continued"

@@ -17,7 +17,12 @@ from coord.server.disk.background_process import ProcessFailed
 from coord.server.disk.forked_process import ForkedProcess
 
 def fork(real=os.fork):
-    if (pid := real()) == 0 and {error}:
+    reading, writing = os.pipe()
+    pid = real()
+    if pid:
+        os.close(writing)
+        os.read(reading, 1)  # The child goes first, because its parent would kill it.
+    elif {error}:
         raise {error}
     return pid
 

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import functools
 import sys
+from collections.abc import Callable
+from contextlib import _AsyncGeneratorContextManager
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, TypeVar, cast
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 ASYNC_WITH_ADVICE: Final = "requires `async with`; in threads, use `coord.blocking`"
+GET_CHILDREN_ADVICE: Final = "use `zk.children(path)`"
 
 _FIRST_METHOD: Final = "exit" if sys.version_info >= (3, 14) else "enter"
 """The method of a context manager that Python looks up first."""
@@ -62,6 +68,52 @@ class AsyncWithOnly:
     """A mixin that makes a plain ``with`` statement raise a TypeError that asks for ``async with``."""
 
     vars().update(WITH_HINT)
+
+
+def name_with_advice(name: str, with_statement: str) -> str:
+    """Return a name for the class of a context manager. Python's error for a loop over an instance quotes it.
+    An `__iter__` or `__aiter__` method cannot give this advice, because the instance would seem iterable."""
+    return f"{name} (enter it with `{with_statement} … as result:`)"
+
+
+class WatchBlock(_AsyncGeneratorContextManager[Any]):
+    """A context manager that yields an iterator, and is easily mistaken for that iterator."""
+
+
+WatchBlock.__name__ = name_with_advice("WatchBlock", "async with")
+
+
+def with_block_class(block_class: type[_AsyncGeneratorContextManager[Any]]) -> Callable[[F], F]:
+    """Return a decorator that goes above `asynccontextmanager`, and makes it create a `block_class`."""
+
+    def decorate(method: F) -> F:
+        generator_function = vars(method)["__wrapped__"]
+
+        @functools.wraps(generator_function)
+        def make_block(*args: Any, **kwargs: Any) -> object:
+            return block_class(generator_function, args, kwargs)
+
+        return cast("F", make_block)
+
+    return decorate
+
+
+def wrong_name_error(instance: object, name: str, advice: str) -> AttributeError:
+    """Return the error for a wrongly guessed attribute. It has no `obj`, so Python suggests no other name."""
+    return AttributeError(
+        f"{type(instance).__name__!r} object has no attribute {name!r}: {advice}", name=name
+    )
+
+
+def look_up_with_hint(instance: object, bases: object, name: str, wrong_name: str, advice: str) -> object:
+    """Implement a `__getattr__` that gives `advice` for `wrong_name`. `bases` is the caller's ``super()``."""
+    look_up = getattr(bases, "__getattr__", instance.__getattribute__)  # a mixin may have the name
+    try:
+        return look_up(name)
+    except AttributeError:
+        if name != wrong_name or hasattr(type(instance), name):  # a user's property may have failed
+            raise
+        raise wrong_name_error(instance, name, advice) from None
 
 
 def invalid_watch_error(watch: object) -> TypeError:

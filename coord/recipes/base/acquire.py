@@ -10,8 +10,13 @@ from __future__ import annotations
 import functools
 import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    _AsyncGeneratorContextManager,
+    nullcontext,
+)
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, ParamSpec, TypeVar
 
@@ -41,11 +46,51 @@ class _RejectsWith:
             """Python looks for this method before it calls `__enter__`."""
 
 
-@holds_grant
-class AcquireContext(_RejectsWith, AbstractAsyncContextManager[T_co], Generic[T_co]):
-    """A context manager that can be entered once: ``async with lock.acquire() as grant:``."""
+class WarnsIfDropped:
+    """A mixin for a context manager that warns if it is discarded before it has set `_used`."""
 
     _dropped_warning: type[Warning] = RuntimeWarning
+
+    def __init__(self, name: str) -> None:
+        """`name` is the method that the user called, for messages."""
+        self._name = name
+        self._used = False
+        self._misuse_reported = False
+
+    def __del__(self) -> None:
+        if hasattr(self, "_misuse_reported"):  # Ctrl-C may have interrupted `__init__`
+            self._warn_if_dropped(3)
+
+    def _warn_if_dropped(self, stacklevel: int, *, _warn: Callable[..., None] = warnings.warn) -> None:
+        """Warn once if this object was never entered. `stacklevel` is passed to `warnings.warn`, which is
+        bound early because Python may have cleared this module's globals at exit."""
+        if not (self._used or self._misuse_reported):
+            self._misuse_reported = True
+            message = f"{self._name}() was never entered, so nothing was held"
+            _warn(message, self._dropped_warning, stacklevel, self)
+
+
+class RegistrationBlock(_AsyncGeneratorContextManager[Any], WarnsIfDropped):
+    """The result of `register()`. It holds no grant, so it has none of the limits of an `AcquireContext`."""
+
+    def __init__(
+        self, func: Callable[..., AsyncGenerator[Any, None]], args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> None:
+        super().__init__(func, args, kwargs)
+        WarnsIfDropped.__init__(self, func.__qualname__)
+
+    async def __aenter__(self) -> Any:
+        self._used = True
+        return await super().__aenter__()
+
+    def __call__(self, func: Any) -> Any:
+        self._used = True
+        return super().__call__(func)
+
+
+@holds_grant
+class AcquireContext(_RejectsWith, WarnsIfDropped, AbstractAsyncContextManager[T_co], Generic[T_co]):
+    """A context manager that can be entered once: ``async with lock.acquire() as grant:``."""
 
     def __init__(
         self,
@@ -56,10 +101,8 @@ class AcquireContext(_RejectsWith, AbstractAsyncContextManager[T_co], Generic[T_
         """`name` is the method that the user called, for messages. `observe` returns a context manager that
         surrounds the acquisition and reports it to the client's metrics observer."""
         self._make_block = make_block
-        self._name = name
         self._observe = observe
-        self._used = False
-        self._misuse_reported = False
+        WarnsIfDropped.__init__(self, name)
 
     def __repr__(self) -> str:
         return f"<{self._name}() {'used' if self._used else 'not entered'}>"
@@ -106,18 +149,6 @@ class AcquireContext(_RejectsWith, AbstractAsyncContextManager[T_co], Generic[T_
     @property
     def _advice(self) -> str:
         return f"`async with ….{self._name.rpartition('.')[2]}() as grant:`"
-
-    def __del__(self) -> None:
-        if hasattr(self, "_misuse_reported"):  # Ctrl-C may have interrupted `__init__`
-            self.warn_if_dropped(3)
-
-    def warn_if_dropped(self, stacklevel: int, *, _warn: Callable[..., None] = warnings.warn) -> None:
-        """Warn once if this object was never entered. `stacklevel` is passed to `warnings.warn`, which is
-        bound early because Python may have cleared this module's globals at exit."""
-        if not (self._used or self._misuse_reported):
-            self._misuse_reported = True
-            message = f"{self._name}() was never entered, so nothing was held"
-            _warn(message, self._dropped_warning, stacklevel, self)
 
 
 def check_client(zk: object, what: str) -> None:

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import AbstractAsyncContextManager, AbstractContextManager
+import inspect
+import sys
+import warnings
+from collections.abc import AsyncIterable, Iterable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, ExitStack
+from unittest.mock import create_autospec
 
 import pytest
 import trio
@@ -126,3 +131,124 @@ def test_an_unknown_name_gets_the_usual_error(module):
     with pytest.raises(ImportError, match="cannot import name 'Lokc'") as raised:
         exec(f"from {module.__name__} import Lokc", {})
     assert "for threads" not in str(raised.value)
+
+
+# -- wrongly guessed names ----------------------------------------------------------------------------
+
+RECIPES = {coord: recipes, aio: aio, blocking: blocking}
+TRIO_CLIENT_HAS_NO_HINT = pytest.mark.xfail(
+    sys.version_info < (3, 12), reason="the hint would slow down every lookup", strict=True
+)
+
+
+def check_wrong_name(instance, name, remedy):
+    with pytest.raises(AttributeError, match=remedy) as raised:
+        getattr(instance, name)
+    assert raised.value.obj is None  # Python takes its suggestions from this object
+    assert name not in dir(instance)
+    assert not hasattr(create_autospec(type(instance)), name)
+
+
+@pytest.mark.parametrize("api", [pytest.param(coord, marks=TRIO_CLIENT_HAS_NO_HINT), aio, blocking])
+def test_get_children_names_the_method(api, hosts):
+    check_wrong_name(api.connect(hosts), "get_children", r"use `zk\.children\(path\)`")
+
+
+@pytest.mark.parametrize("api", RECIPES)
+def test_get_children_of_a_lazy_client_names_the_method(api, hosts):
+    check_wrong_name(api.LazyClient(hosts), "get_children", r"use `zk\.children\(path\)`")
+
+
+@pytest.mark.parametrize("api", RECIPES)
+def test_asking_an_election_for_its_leader_names_the_methods(api, hosts):
+    election = RECIPES[api].Election(api.LazyClient(hosts), "/election")
+    check_wrong_name(election, "leader", r"`election\.contenders\(\)`.*`election\.observe\(\)`")
+
+
+@pytest.mark.parametrize(("base", "name"), [(coord.Client, "get_children"), (recipes.Election, "leader")])
+def test_a_hint_does_not_hide_a_member_of_the_program(base, name):
+    for members in ({name: "mine"}, {"__getattr__": lambda self, name: "mine"}):
+        subclass = type("Subclass", (base, type("Mixin", (), members)), {})
+        assert getattr(object.__new__(subclass), name) == "mine"
+    broken = type("Broken", (base,), {name: property(lambda self: self.misspelled)})
+    with pytest.raises(AttributeError, match="misspelled"):
+        getattr(object.__new__(broken), name)
+
+
+# -- blocks that were not entered ---------------------------------------------------------------------
+
+REGISTRATIONS = {
+    "BrokerRegistry": lambda recipes, zk: recipes.BrokerRegistry(zk).register(
+        recipes.BrokerInfo(1, [("PLAINTEXT", "127.0.0.1", 9092)])
+    ),
+    "Discovery": lambda recipes, zk: recipes.Discovery(zk, "/services").register(
+        recipes.ServiceInstance("web")
+    ),
+}
+
+
+def test_a_loop_over_an_unentered_watch_asks_for_async_with(run_async):
+    async def check(api, recipes, zk):
+        watch = recipes.BrokerRegistry(zk).watch()
+        assert not isinstance(watch, Iterable | AsyncIterable)
+        with pytest.raises(TypeError, match="enter it with `async with … as result:`"):
+            async for _ in watch:
+                pass
+        async with watch as views:
+            assert not (await anext(views)).brokers
+
+    run_async(check)
+
+
+@pytest.mark.parametrize("client", ["connect", "LazyClient"])
+def test_a_loop_over_an_unentered_watch_asks_for_with(client, hosts):
+    with getattr(blocking, client)(hosts) as zk:
+        for watch in (blocking.BrokerRegistry(zk).watch(), blocking.Topics(zk).watch()):
+            assert not isinstance(watch, Iterable | AsyncIterable)
+            with pytest.raises(TypeError, match="enter it with `with … as result:`"):
+                for _ in watch:
+                    pass
+
+
+@pytest.mark.parametrize("name", REGISTRATIONS)
+def test_an_unentered_registration_warns_in_async_code(name, run_async):
+    async def check(api, recipes, zk):
+        with pytest.warns(RuntimeWarning, match=rf"{name}\.register\(\) was never entered") as warned:
+            REGISTRATIONS[name](recipes, zk)
+        assert [warning.filename for warning in warned] == [__file__]
+
+    run_async(check)
+
+
+@pytest.mark.parametrize("name", REGISTRATIONS)
+@pytest.mark.parametrize("client", ["connect", "LazyClient"])
+def test_only_an_unentered_registration_warns_in_threads(name, client, hosts):
+    with (
+        getattr(blocking, client)(hosts) as zk,
+        warnings.catch_warnings(record=True, action="always") as warned,
+    ):
+        with ExitStack() as stack:
+            stack.enter_context(REGISTRATIONS[name](blocking, zk))
+        REGISTRATIONS[name](blocking, zk)
+    (warning,) = warned
+    assert warning.category is ResourceWarning
+    assert str(warning.message) == f"{name}.register() was never entered, so nothing was held"
+
+
+@pytest.mark.parametrize("name", REGISTRATIONS)
+def test_a_registration_is_still_an_ordinary_context_manager(name, run_async):
+    async def check(api, recipes, zk):
+        block = REGISTRATIONS[name](recipes, zk)
+        assert block
+        async with AsyncExitStack() as stack:
+            entering = stack.enter_async_context(block)
+            await (asyncio.create_task(entering) if api is aio else entering)
+        if api is coord:
+            assert not inspect.isawaitable(block)
+            decorated = REGISTRATIONS[name](recipes, zk)(trio.lowlevel.checkpoint)
+            await decorated()
+            await decorated()
+
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        run_async(check)
+    assert caught == []

@@ -1,12 +1,11 @@
 """If a background task of a client crashes, all pending and later calls raise, and all grants are lost.
 
-The crashes come from code of the program that the tasks call: a logging filter, or a callback.
+The crashes come from a bug that is planted in a task's log call, or from a callback of the program.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -19,6 +18,7 @@ import coord
 import recipes
 from coord import aio, blocking
 from coord.client.deletion_watch import DeletionWatch
+from coord.internal.safe_logger import SafeLogger
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 
@@ -31,16 +31,16 @@ def raise_bug():
 
 
 @pytest.fixture
-def faulty_log(caplog):
-    """Install a log filter that raises when the client logs a lost connection or a failed delete."""
+def faulty_log(monkeypatch):
+    """Raise when the client logs a lost connection or a failed delete. A log filter could not do that."""
+    log = SafeLogger.log
 
-    def check(record):
-        return raise_bug() if record.msg.startswith(("connection lost", "could not delete")) else True
+    def check(logger, level, text, *args, **options):
+        if text.startswith(("connection lost", "could not delete")):
+            raise_bug()
+        log(logger, level, text, *args, **options)
 
-    with caplog.at_level(logging.INFO, "coord.client"):
-        logging.getLogger("coord.client").addFilter(check)
-        yield
-        logging.getLogger("coord.client").removeFilter(check)
+    monkeypatch.setattr(SafeLogger, "log", check)
 
 
 def crash_connector(zk):

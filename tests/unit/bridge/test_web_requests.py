@@ -104,11 +104,11 @@ def test_a_warning_explains_why_an_event_loop_is_blocked(
             assert told.is_set()
 
     handlers = ReleaseWhenTold()
-    thread_side.logger.addHandler(handlers)
+    logging.getLogger("coord.bridge").addHandler(handlers)
     try:
         asyncio.run(handler())
     finally:
-        thread_side.logger.removeHandler(handlers)
+        logging.getLogger("coord.bridge").removeHandler(handlers)
     assert "<Semaphore /licences>" in caplog.text
     assert "coord.aio" in caplog.text
 

@@ -13,7 +13,7 @@ import socket
 import subprocess
 import sys
 import threading
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -25,6 +25,7 @@ from coord.bridge import fast_path
 from coord.bridge.asyncio_cancel import RepeatedCancel, _idle_wait_of, check_entered_in_body_task
 from coord.bridge.iterables import _event_loop_hidden
 from coord.internal.fork_check import _discard_trio_workers
+from coord.internal.usage_hints import WatchBlock, with_block_class
 from coord.recipes.base.attempts import _READY_STEPS, one_attempt, wait_for_others
 from coord.recipes.base.caller_deadline import _enclosing_scopes
 from coord.recipes.base.exit_status import is_deliberate_exit
@@ -397,3 +398,14 @@ with server_in_thread() as server:
 def test_the_lock_of_trios_entry_queue_can_be_replaced() -> None:
     command = [sys.executable, "-c", UNDER_A_LOCK_PROFILER]
     assert subprocess.check_output(command, text=True, timeout=WAIT_SECONDS).split() == ["granted"] * 2
+
+
+async def test_a_generators_context_manager_can_have_another_class() -> None:
+    @asynccontextmanager
+    async def doubled(number):
+        yield 2 * number
+
+    block = with_block_class(WatchBlock)(doubled)(1)
+    assert isinstance(block, type(doubled(1)))
+    async with block as value:
+        assert value == 2

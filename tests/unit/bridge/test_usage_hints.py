@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import sys
 import warnings
 from collections.abc import AsyncIterable, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, ExitStack
@@ -136,9 +135,6 @@ def test_an_unknown_name_gets_the_usual_error(module):
 # -- wrongly guessed names ----------------------------------------------------------------------------
 
 RECIPES = {coord: recipes, aio: aio, blocking: blocking}
-TRIO_CLIENT_HAS_NO_HINT = pytest.mark.xfail(
-    sys.version_info < (3, 12), reason="the hint would slow down every lookup", strict=True
-)
 
 
 def check_wrong_name(instance, name, remedy):
@@ -149,7 +145,7 @@ def check_wrong_name(instance, name, remedy):
     assert not hasattr(create_autospec(type(instance)), name)
 
 
-@pytest.mark.parametrize("api", [pytest.param(coord, marks=TRIO_CLIENT_HAS_NO_HINT), aio, blocking])
+@pytest.mark.parametrize("api", [coord, aio, blocking])
 def test_get_children_names_the_method(api, hosts):
     check_wrong_name(api.connect(hosts), "get_children", r"use `zk\.children\(path\)`")
 
@@ -189,11 +185,11 @@ REGISTRATIONS = {
 
 def test_a_loop_over_an_unentered_watch_asks_for_async_with(run_async):
     async def check(api, recipes, zk):
-        watch = recipes.BrokerRegistry(zk).watch()
-        assert not isinstance(watch, Iterable | AsyncIterable)
-        with pytest.raises(TypeError, match="enter it with `async with … as result:`"):
-            async for _ in watch:
-                pass
+        for watch in (recipes.Topics(zk).watch(), recipes.BrokerRegistry(zk).watch()):
+            assert not isinstance(watch, Iterable | AsyncIterable)
+            with pytest.raises(TypeError, match="enter it with `async with … as result:`"):
+                async for _ in watch:
+                    pass
         async with watch as views:
             assert not (await anext(views)).brokers
 

@@ -69,6 +69,20 @@ def test_a_holder_loses_its_lock_and_leaves_its_blocks(world, portal, caplog):
     assert steps == ["checked"]
 
 
+def test_on_lost_is_called_only_for_a_grant_that_is_held(world, portal, caplog):
+    lost = []
+    zk = blocking.connect(world.hosts).start()
+    with blocking.Lock(zk, "/released").acquire(on_lost=lost.append):
+        pass
+    held = blocking.Lock(zk, "/held").acquire(on_lost=lost.append)
+    assert held
+    crash(portal)
+    wait_for_log(caplog)
+    (grant,) = wait_until(lambda: lost)
+    assert grant.path.startswith("/held/")
+    assert grant.lost
+
+
 def test_a_running_function_can_return(world, portal, caplog):
     has_returned = threading.Event()
 

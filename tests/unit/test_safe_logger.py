@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import sys
+from unittest.mock import patch
 
 import pytest
 
@@ -43,6 +44,13 @@ def test_an_error_is_reported_like_that_of_a_handler(monkeypatch, capsys, part):
     monkeypatch.setattr(logging, "raiseExceptions", False)
     logger.warning("%d left", 3)
     assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize("method", ["debug", "info", "warning", "error", "exception"])
+def test_a_patched_method_of_the_logger_sees_the_call(method):
+    with patch.object(logging.getLogger("coord.client"), method) as patched:
+        getattr(logger, method)("%d left", 3)
+    assert patched.call_args.args == ("%d left", 3)
 
 
 def test_an_interruption_is_not_caught(monkeypatch):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import subprocess
 import sys
@@ -310,3 +311,19 @@ def test_the_server_is_needed_when_the_scheduler_starts(monkeypatch: pytest.Monk
     scheduler = BackgroundScheduler(executors={"default": OnceExecutor("/jobs")})
     with pytest.raises(ConfigError, match="COORD_SERVER"):
         scheduler.start()
+
+
+@pytest.mark.slow
+def test_a_failing_log_filter_does_not_hide_a_missed_run(make_scheduler, job, monkeypatch, capsys) -> None:
+    from apscheduler.events import EVENT_JOB_MISSED
+
+    def fail(record: logging.LogRecord) -> bool:
+        raise LookupError("there is no request")
+
+    monkeypatch.setattr(logging.getLogger("apscheduler.executors.default"), "filters", [fail])
+    missed = []
+    scheduler = make_scheduler()
+    scheduler.add_listener(missed.append, EVENT_JOB_MISSED)
+    scheduler.add_job(job, "date", run_date=now() - timedelta(hours=1), id="late", misfire_grace_time=1)
+    wait_until(lambda: missed)
+    assert "skipped the run of" in capsys.readouterr().err

@@ -33,14 +33,14 @@ def raise_bug():
 @pytest.fixture
 def faulty_log(monkeypatch):
     """Raise when the client logs a lost connection or a failed delete. A log filter could not do that."""
-    log = SafeLogger.log
+    call = SafeLogger._call
 
-    def check(logger, level, text, *args, **options):
+    def check(logger, method, text, args, options):
         if text.startswith(("connection lost", "could not delete")):
             raise_bug()
-        log(logger, level, text, *args, **options)
+        call(logger, method, text, args, options)
 
-    monkeypatch.setattr(SafeLogger, "log", check)
+    monkeypatch.setattr(SafeLogger, "_call", check)
 
 
 def crash_connector(zk):

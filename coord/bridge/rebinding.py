@@ -119,7 +119,8 @@ def portal_of(placements: Iterable[Placement]) -> Portal:
     portal, *others = {placement.portal() for placement in placements}
     if others:
         raise ValueError(
-            "this recipe has several clients, and only some are redirected: redirect all of them"
+            "expected clients that share one clock, but those of this recipe use different test servers or "
+            "none: redirect all of them to the same server"
         )
     return portal
 

@@ -98,7 +98,7 @@ def with_block_class(block_class: type[_AsyncGeneratorContextManager[Any]]) -> C
     return decorate
 
 
-def wrong_name_error(instance: object, name: str, advice: str) -> AttributeError:
+def _wrong_name_error(instance: object, name: str, advice: str) -> AttributeError:
     """Return the error for a wrongly guessed attribute. It has no `obj`, so Python suggests no other name."""
     return AttributeError(
         f"{type(instance).__name__!r} object has no attribute {name!r}: {advice}", name=name
@@ -113,7 +113,7 @@ def look_up_with_hint(instance: object, bases: object, name: str, wrong_name: st
     except AttributeError:
         if name != wrong_name or hasattr(type(instance), name):  # a user's property may have failed
             raise
-        raise wrong_name_error(instance, name, advice) from None
+        raise _wrong_name_error(instance, name, advice) from None
 
 
 def invalid_watch_error(watch: object) -> TypeError:

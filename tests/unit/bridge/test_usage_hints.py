@@ -152,7 +152,7 @@ def test_get_children_names_the_method(api, hosts):
 
 @pytest.mark.parametrize("api", RECIPES)
 def test_get_children_of_a_lazy_client_names_the_method(api, hosts):
-    check_wrong_name(api.LazyClient(hosts), "get_children", r"use `zk\.children\(path\)`")
+    check_wrong_name(api.LazyClient(hosts), "get_children", r"^.LazyClient.*use `zk\.children\(path\)`")
 
 
 @pytest.mark.parametrize("api", RECIPES)

@@ -236,7 +236,13 @@ def write_bytes(data: bytes) -> None:
 
 
 def print_warning(text: str) -> None:
-    _print_remark(f"coord: warning: {text}\n")
+    print_error(f"warning: {text}")
+
+
+def print_error(line: str) -> None:
+    """Print one of coord's own messages. A failure to print it changes neither what a command does nor its
+    exit status."""
+    _print_remark(f"coord: {line}\n")
 
 
 def _print_remark(text: str | bytes) -> None:

@@ -23,7 +23,7 @@ import trio
 import coord
 from coord.cli.credentials import using_credentials
 from coord.cli.job import ExitWith, Job, Needs
-from coord.cli.output import OutputClosed, OutputFailed, Printer
+from coord.cli.output import OutputClosed, OutputFailed, Printer, print_error
 from coord.client.environment import Credentials
 from coord.errors import (
     AuthFailed,
@@ -198,7 +198,7 @@ class Execution:
     async def _explain_delay(self) -> None:
         await trio.sleep(HINT_DELAY_SECONDS)
         if self.last_log.is_connection_failure and sys.stderr.isatty():
-            print(f"coord: {self.last_log.text}; trying for {self.target.seconds:g} s", file=sys.stderr)
+            print_error(f"{self.last_log.text}; trying for {self.target.seconds:g} s")
 
     async def _write(self) -> None:
         if not self.job.long_running:

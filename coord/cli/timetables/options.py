@@ -22,7 +22,8 @@ from coord.cli.child_command import RunsChildCommand, command_argument
 from coord.cli.command_line import as_bytes, cli, path_argument
 from coord.cli.job import Job, with_client, writing
 from coord.cli.locks.options import SECONDS
-from coord.cli.locks.run_locked import FAILED, LockOptions, print_error
+from coord.cli.locks.run_locked import FAILED, LockOptions
+from coord.cli.output import print_error
 from coord.cli.timetables import run_once
 from coord.internal.system.clocks import HAS_LOCALTIME
 from coord.recipes.timetables.schedules import Schedule, cron_fields, schedule_from

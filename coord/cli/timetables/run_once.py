@@ -30,8 +30,8 @@ from coord.cli.locks.run_locked import (
     LockOptions,
     check_program,
     describe_outage,
-    print_error,
 )
+from coord.cli.output import print_error
 from coord.client.compound_operations import owner_names
 from coord.client.protocol.requests import check_path
 from coord.internal.retry import Retry

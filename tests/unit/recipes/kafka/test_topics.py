@@ -47,6 +47,15 @@ async def test_a_topic_has_kafkas_format(zk: Client) -> None:
         await topics.create("orders", {0: [1]})
 
 
+async def test_an_existing_topic_is_reported_while_its_brokers_are_down(zk: Client) -> None:
+    topics = Topics(zk)
+    await topics.create("orders", {0: [1, 2]})
+    with pytest.raises(NodeExists, match="orders already exists"):
+        await topics.create("orders", partitions=1, replication=2)
+    with pytest.raises(ValueError, match="the number of brokers"):
+        await topics.create("other", partitions=1, replication=2)
+
+
 @pytest.mark.slow
 async def test_data_that_are_too_large_are_refused(autojump_clock: trio.testing.MockClock) -> None:
     many = {number: [1] for number in range(100_000)}

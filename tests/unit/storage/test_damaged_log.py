@@ -63,6 +63,17 @@ def test_only_a_log_that_was_kept_is_reported_as_moved_away(directory, tmp_path,
     assert reports == ["the damaged log was moved away", "the log was replaced by its valid records"]
 
 
+def test_a_repair_that_was_killed_still_keeps_the_log(directory):
+    damage(directory)
+    damaged_log.repair(directory, 0, has_voted=True)
+    damage(directory)
+    newest = max(directory.iterdir()).name
+    directory.with_name("log.kept").mkdir()  # The killed repair has also taken the vote away.
+    kept, _ = damaged_log.repair(directory, 0, has_voted=False)
+    assert kept == directory.with_name("log.damaged-repair-2")
+    assert (kept / newest).exists()
+
+
 def test_a_member_without_a_vote_keeps_no_second_log(directory):
     for _ in range(3):
         damage(directory)

@@ -112,3 +112,24 @@ async def test_a_suspension_before_the_handshake_does_not_count(
 def test_no_suspension_is_reported_while_the_machine_is_awake() -> None:
     detector = session_guard.SuspensionDetector()
     assert (detector.peek(), detector.take()) == (0, 0)
+
+
+async def test_a_guard_stays_lost_while_the_client_moves_its_deadlines(
+    autojump_clock: MockClock, suspend: Suspend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another thread can read `lost` at any moment, as `Election.is_leader` does."""
+    seen = []
+    async with open_scripted() as server, client_of(server) as zk:
+        with zk.session.guard() as guard:
+            take = session_guard.SuspensionDetector.take
+
+            def take_and_read(detector: session_guard.SuspensionDetector) -> float:
+                seconds = take(detector)
+                if seconds:
+                    seen.append(guard.lost)
+                return seconds
+
+            monkeypatch.setattr(session_guard.SuspensionDetector, "take", take_and_read)
+            suspend(100)
+            await trio.sleep_forever()
+    assert seen == [True]

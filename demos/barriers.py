@@ -18,7 +18,7 @@ from typing import Final
 import trio
 
 import coord
-from coord.recipes import Barrier, BarrierBroken, CyclicBarrier
+from coord.recipes import Barrier, BarrierLost, CyclicBarrier
 from coord.testing import embedded_server
 
 from ._runner import Runner, report, run_demo
@@ -46,8 +46,8 @@ async def worker(name: str, server: str, behavior: str = "works") -> None:
             try:
                 await run_job(zk, name, behavior)
                 break
-            except BarrierBroken as error:
-                report(f"gets BarrierBroken: {error}")
+            except BarrierLost as error:  # includes BarrierBroken, which means that another worker has failed
+                report(f"gets {type(error).__name__}: {error}")
         report("has finished the job")
         await trio.sleep_forever()
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.blocking import Topics, connect
 from coord.testing import server_in_thread
 from tests.support.waiting import WAIT_SECONDS
 
@@ -61,3 +62,28 @@ def test_an_idle_broker_ends_on_a_sigterm_that_another_thread_receives(name: str
                 assert broker.returncode == 0
             finally:
                 broker.kill()
+
+
+DOCKER_STOP_SECONDS = 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["broker.py", "broker_threads.py", "broker_asyncio.py"])
+def test_the_last_broker_stops_in_time_without_a_traceback(name: str, tmp_path: Path) -> None:
+    """The partition's other replica is down, so no broker can take over."""
+    with server_in_thread() as server, connect(server.connect_string) as zk:
+        Topics(zk, chroot="/shop").create("orders", {0: [1, 2]})
+        program = tmp_path / name
+        program.write_text(PROGRAMS[name].replace("127.0.0.1:2181", server.connect_string))
+        with subprocess.Popen(
+            [sys.executable, "-u", program, "1"], stdout=subprocess.PIPE, stderr=subprocess.PIPE
+        ) as broker:
+            try:
+                assert any(line.startswith(b"leading orders-0") for line in broker.stdout)
+                broker.terminate()
+                output, errors = broker.communicate(timeout=DOCKER_STOP_SECONDS)
+            finally:
+                broker.kill()
+    assert broker.returncode == 0, errors
+    assert b"Traceback" not in errors
+    assert b"stopping without a handover" in output

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
+from itertools import chain, pairwise, repeat
 from math import inf
 
 import pytest
@@ -331,7 +331,52 @@ async def test_a_server_that_answers_only_probes_gets_the_whole_wait(autojump_cl
     async with coord.connect(f"{HOST}:{await listen(nursery, member.serve)}", timeout=12):
         member.freeze()
         member.answers_probes = True
-        await trio.sleep(45)
+        await trio.sleep(55)
+    assert 24 in member.waits
+
+
+@pytest.mark.parametrize("order", ["HFH", "HFHFH", "FHFFH"])
+async def test_a_frozen_backend_of_a_load_balancer_does_not_get_the_whole_wait(
+    autojump_clock, nursery, order
+):
+    """`order` says whether the next connections reach a healthy or a frozen backend."""
+    members = {"H": Member(), "F": Member()}
+    members["F"].freeze()
+    backends = repeat("H")
+
+    async def balance(stream):
+        await members[next(backends)].serve(stream)
+
+    async with coord.connect(f"{HOST}:{await listen(nursery, balance)}", timeout=12) as zk:
+        backends = repeat("F")
+        members["H"].connection.cancel()
+        await trio.sleep(16)
+        backends = chain(order, repeat("H"))
+        with trio.fail_after(11):
+            await zk.session.state.wait_value(coord.SessionState.CONNECTED)
+
+
+@pytest.mark.parametrize("keeps_frozen_host", [False, True])
+async def test_other_hosts_end_a_long_wait(autojump_clock, nursery, keeps_frozen_host):
+    member = Member()
+    frozen = f"{HOST}:{await listen(nursery, member.serve)}"
+    healthy = f"{HOST}:{await listen(nursery, Member().serve)}"
+    async with coord.connect(frozen, timeout=12) as zk:
+        member.freeze()
+        await trio.sleep(16)
+        zk.set_hosts([healthy, frozen] if keeps_frozen_host else healthy)
+        with trio.fail_after(2.5):
+            await zk.session.state.wait_value(coord.SessionState.CONNECTED)
+
+
+async def test_the_same_hosts_do_not_end_a_long_wait(autojump_clock, nursery):
+    member = Member()
+    hosts = f"{HOST}:{await listen(nursery, member.serve)}"
+    async with coord.connect(hosts, timeout=12) as zk:
+        member.freeze()
+        for _ in range(9):
+            await trio.sleep(5)
+            zk.set_hosts(hosts)
     assert 24 in member.waits
 
 

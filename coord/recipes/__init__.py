@@ -41,7 +41,8 @@ What they have in common:
 
 - **The block stops in time.** The block that holds a lock, a permit, an item or a leadership (a *grant*) runs
   in a cancel scope. Its deadline is extended only while the session is certain to be alive. At the deadline,
-  the block is cancelled and raises a `GrantLost`, before another client can acquire the same grant.
+  the block is cancelled and raises a `GrantLost`, before another client can acquire the same grant. A
+  `PartitionGrant` is an exception: two leaders can overlap during a handover, so fence their writes.
 - **Every grant has a fencing token.** `Grant.token` increases with every grant anywhere in the ensemble, for
   stores that can reject older tokens. `Grant.transaction` does the same for ZooKeeper's own znodes: the
   server refuses the transaction once the grant is gone.

@@ -3,6 +3,7 @@
 The leader runs jobs in a loop and writes each result to an external store, an SQLite file. It is frozen for
 longer than its session timeout, so another scheduler takes over. When it resumes, it still writes its result,
 because no client can stop a thread. The store rejects the write, because its fencing token is stale.
+Each leader stores its token before it reads, so a late write cannot arrive between its read and its write.
 
 Synopsis::
 
@@ -46,11 +47,21 @@ class StaleToken(Exception):
     """The write of a former leader, which may not know yet that it no longer leads."""
 
 
+def store_token(store: Path, token: int) -> None:
+    """Make the store reject earlier leaders. A new leader must call this before it reads the results."""
+    with closing(sqlite3.connect(store)) as db, db:
+        _keep_newest(db, token)
+
+
+def _keep_newest(db: sqlite3.Connection, token: int) -> None:
+    db.execute("INSERT OR IGNORE INTO fence VALUES (?, 0)", (ELECTION,))
+    db.execute("UPDATE fence SET newest = max(newest, ?) WHERE election = ?", (token, ELECTION))
+
+
 def write(store: Path, job: int, who: str, token: int) -> None:
     """Add a result, unless `token` is stale. The check and the write must be in the same transaction."""
     with closing(sqlite3.connect(store, isolation_level="IMMEDIATE")) as db, db:
-        db.execute("INSERT OR IGNORE INTO fence VALUES (?, 0)", (ELECTION,))
-        db.execute("UPDATE fence SET newest = max(newest, ?) WHERE election = ?", (token, ELECTION))
+        _keep_newest(db, token)
         (newest,) = db.execute("SELECT newest FROM fence WHERE election = ?", (ELECTION,)).fetchone()
         if token < newest:
             raise StaleToken(f"its token {token:#x} is older than {newest:#x}")
@@ -76,6 +87,7 @@ async def scheduler(name: str, server: str, store: str) -> None:
     async def lead(term: Grant) -> None:
         report(f"leads, with the token {term.token:#x}")
         try:
+            await trio.to_thread.run_sync(store_token, Path(store), term.token)
             while True:
                 term.ensure()  # raises if the term is over, so that no job is started in vain
                 await run_next_job(term)

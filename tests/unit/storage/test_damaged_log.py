@@ -74,6 +74,16 @@ def test_a_repair_that_was_killed_still_keeps_the_log(directory):
     assert (kept / newest).exists()
 
 
+def test_killed_repairs_do_not_displace_the_log_of_a_voter(directory):
+    damage(directory)
+    damaged_log.repair(directory, 0, has_voted=True)
+    for _ in range(3):
+        damage(directory)
+        directory.with_name("log.kept").mkdir()
+        damaged_log.repair(directory, 0, has_voted=False)
+    assert "log.damaged" in names(directory)
+
+
 def test_a_member_without_a_vote_keeps_no_second_log(directory):
     for _ in range(3):
         damage(directory)

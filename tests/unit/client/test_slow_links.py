@@ -369,14 +369,15 @@ async def test_other_hosts_end_a_long_wait(autojump_clock, nursery, keeps_frozen
             await zk.session.state.wait_value(coord.SessionState.CONNECTED)
 
 
-async def test_the_same_hosts_do_not_end_a_long_wait(autojump_clock, nursery):
+@pytest.mark.parametrize("counts", [(1, 1), (1, 2)], ids=["the same list", "a list that keeps changing"])
+async def test_repeated_calls_of_set_hosts_do_not_prevent_the_long_wait(autojump_clock, nursery, counts):
     member = Member()
-    hosts = f"{HOST}:{await listen(nursery, member.serve)}"
-    async with coord.connect(hosts, timeout=12) as zk:
+    hosts = [f"{HOST}:{await listen(nursery, member.serve)}" for _ in range(2)]
+    async with coord.connect(hosts[0], timeout=12) as zk:
         member.freeze()
-        for _ in range(9):
-            await trio.sleep(5)
-            zk.set_hosts(hosts)
+        for count in counts * 3:
+            await trio.sleep(10)
+            zk.set_hosts(hosts[:count])
     assert 24 in member.waits
 
 

@@ -54,6 +54,8 @@ async def test_an_existing_topic_is_reported_while_its_brokers_are_down(zk: Clie
         await topics.create("orders", partitions=1, replication=2)
     with pytest.raises(ValueError, match="the number of brokers"):
         await topics.create("other", partitions=1, replication=2)
+    with pytest.raises(ValueError, match="replication"):
+        await topics.create("orders", partitions=1, replication=0)
 
 
 @pytest.mark.slow

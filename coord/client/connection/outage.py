@@ -55,8 +55,6 @@ class Outage:
         self._handshake_failures: set[str] = set()  # why the handshakes of this round failed
         self.may_be_slow = False
         """Whether the previous round reached servers, and every handshake ran out of time."""
-        self.has_tried_other_hosts = False
-        """Whether a new list of hosts has already cleared `may_be_slow`."""
         self._rounds_behind: dict[Address, int] = {}  # counts consecutive rounds
         self._all_behind_since = inf
         self._began_at = inf  # when the current outage (the time without a connection) began

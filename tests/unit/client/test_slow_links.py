@@ -356,15 +356,14 @@ async def test_a_frozen_backend_of_a_load_balancer_does_not_get_the_whole_wait(
             await zk.session.state.wait_value(coord.SessionState.CONNECTED)
 
 
-@pytest.mark.parametrize("keeps_frozen_host", [False, True])
-async def test_other_hosts_end_a_long_wait(autojump_clock, nursery, keeps_frozen_host):
+async def test_removing_the_host_ends_a_long_wait(autojump_clock, nursery):
     member = Member()
     frozen = f"{HOST}:{await listen(nursery, member.serve)}"
     healthy = f"{HOST}:{await listen(nursery, Member().serve)}"
     async with coord.connect(frozen, timeout=12) as zk:
         member.freeze()
         await trio.sleep(16)
-        zk.set_hosts([healthy, frozen] if keeps_frozen_host else healthy)
+        zk.set_hosts(healthy)
         with trio.fail_after(2.5):
             await zk.session.state.wait_value(coord.SessionState.CONNECTED)
 

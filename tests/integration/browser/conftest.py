@@ -36,7 +36,8 @@ def window() -> Iterator[tuple[Any, Questions]]:
         except playwright.Error as error:  # it needs a hundred threads
             require(f"chromium does not start: {str(error).splitlines()[0]}")
         page.set_default_timeout(WAIT_SECONDS * 1000)
-        page.on("pageerror", questions.unexpected.append)
+        # Some versions of Playwright cannot call a built-in method such as `append` directly.
+        page.on("pageerror", lambda error: questions.unexpected.append(error))
         page.on("dialog", questions.reply)
         yield page, questions
         browser.close()

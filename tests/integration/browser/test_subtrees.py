@@ -119,7 +119,7 @@ def test_a_long_change_is_stopped(page: Any, address: str, zk: Any, tree: str) -
     page.goto(f"{address}#/tree{tree}")
     page.get_by_role("button", name="Delete").click()
     waiting: list[Any] = []
-    page.route(CHANGES, waiting.append)  # it takes forever
+    page.route(CHANGES, lambda route: waiting.append(route))  # it takes forever
     page.get_by_role("button", name="Delete 3 znodes").click()
     page.keyboard.press("Escape")
     page.get_by_role("button", name="Stop").click()

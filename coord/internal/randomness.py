@@ -1,4 +1,4 @@
-"""The source of all random choices, such as the jitter of a pause.
+"""Random numbers that are independent of the program's, for choices such as the jitter of a pause.
 
 The functions of the module `random` share one generator with the program. Drawing from it would change the
 numbers of a program that has seeded it, and programs with the same seed would all pause for the same time.

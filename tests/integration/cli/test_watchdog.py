@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import glob
+import signal
 import subprocess
 import sys
 from contextlib import suppress
@@ -12,7 +13,7 @@ import pytest
 
 import coord
 from coord.internal.system.posix import watchdog
-from coord.internal.system.posix.watchdog import DONE, ENDED, Watchdog, group_and_descendants
+from coord.internal.system.posix.watchdog import DONE, ENDED, ProcessTree, Watchdog
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 PROGRAM = [sys.executable, "-I", "-S", watchdog.__file__]
@@ -49,9 +50,21 @@ def test_the_group_and_its_descendants_are_found() -> None:
     with subprocess.Popen(
         [sys.executable, "-IS", "-c", script], stdin=subprocess.PIPE, process_group=0
     ) as parent:
-        wait_until(lambda: len(group_and_descendants(parent.pid)) >= 2 or not Path("/proc").exists())
+        tree = ProcessTree(parent.pid)
+        wait_until(lambda: len(tree.running()) >= 2 or not Path("/proc").exists())
         parent.communicate(b"")
-    assert group_and_descendants(parent.pid) == set()
+    assert tree.running() == []
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not Path("/proc/self/stat").exists(), reason="start times are read from /proc")
+@pytest.mark.parametrize(("age", "status"), [(0, -signal.SIGKILL), (1, 0)], ids=["same", "reused"])
+def test_a_tracked_id_is_signalled_unless_it_was_reused(age: int, status: int) -> None:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as process:
+        started = int(ProcessTree(process.pid).tracked[process.pid])
+        orders = f"track {process.pid} {started - age}\n"
+        subprocess.run(PROGRAM, input=orders, text=True, check=False, timeout=WAIT_SECONDS)
+    assert process.returncode == status
 
 
 @pytest.mark.slow
@@ -93,7 +106,5 @@ def test_no_process_can_fork_while_all_are_killed(tmp_path: Path) -> None:
     for _ in range(3):
         with subprocess.Popen([sys.executable, "-IS", program], process_group=0) as spawner:
             wait_until(lambda: len(there()) >= 20, interval=0)
-            one = Watchdog()
-            one.group = spawner.pid
-            one.kill()
+            ProcessTree(spawner.pid).kill()
         assert there() == []

@@ -8,14 +8,15 @@ the command is terminated at the last deadlines. If `coord` dies, the command is
 - Termination starts with SIGTERM and cannot be called off. It ends when no process is left, or with SIGKILL.
   Processes are stopped before they are killed, so that none can fork while they are being listed.
 - Termination covers the command's process group and, if there is a ``/proc``, all descendants in other
-  groups, such as the jobs of an interactive shell.
+  groups, such as the job of timeout(1). `ProcessTree` finds them.
 - The watchdog starts with termination signals ignored, because a service manager signals all processes.
 - Times are seconds of the clock `now`, which all processes share and which continues during a suspend.
 
-The protocol on standard input has three messages::
+The protocol on standard input has four messages::
 
     guard 4711          the process group; the child writes this just before it executes the command
     until 12.5 13.25    SIGTERM at 12.5 and SIGKILL at 13.25; after SIGTERM, SIGKILL can only move earlier
+    track 4712 98765    the id and start time of a descendant, which a signal may be about to orphan
     done                the command has ended
 """
 
@@ -26,7 +27,7 @@ import select
 import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable
 from math import inf
 
 DONE, ENDED = 0, 1
@@ -36,25 +37,25 @@ POLL_SECONDS = 0.02
 """How often to check for remaining processes while a command is being ended."""
 PASSES = 10
 """How many times to look for processes that were started while others were being killed."""
+LOCAL_SERVER_ARGUMENTS = b"\0-m\0coord.operating.commands.local_server\0"
+"""Identifies the server of `local:`, which other programs share with the command that has started it."""
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-
-Process = tuple[int, str]
-"""The process id, and the start time, since an id may be reused."""
 
 
 class Watchdog:
     def __init__(self) -> None:
-        self.group = 0
+        self.tree = ProcessTree(0)
         self.term_at = self.kill_at = inf
         self.terminating = False
-        self._processes: set[Process] = set()
 
     def handle_line(self, line: str) -> bool:
         """Process one message. Return True if the command has ended without intervention."""
         word, *values = line.split()
         if word == "guard":
-            self.group = int(values[0])
+            self.tree = ProcessTree(int(values[0]))
+        elif word == "track":
+            self.tree.tracked[int(values[0])] = values[1]
         elif word == "until":
             term_at, kill_at = map(float, values)
             if self.terminating:
@@ -66,13 +67,16 @@ class Watchdog:
     def enforce(self, now: float) -> bool:
         """Send the signals that are due. Return True when the command has been ended."""
         if now >= self.kill_at:
-            self.kill()
+            self.tree.kill()
             return True
         if now >= self.term_at and not self.terminating:
             self.terminating = True
-            self._signal_all(signal.SIGTERM)
-            self._signal_all(signal.SIGCONT)  # a stopped process would not receive SIGTERM
-        return self.terminating and not self._any_alive()
+            self.tree.signal_all(signal.SIGTERM)
+            self.tree.signal_all(signal.SIGCONT)  # a stopped process would not receive SIGTERM
+        if not self.terminating:
+            self.tree.remember()
+            return False
+        return not self.tree.track_all() and not self.tree.is_group_alive()
 
     def timeout(self, now: float) -> float | None:
         """Return how long to wait for the next message, or None for no limit."""
@@ -81,82 +85,186 @@ class Watchdog:
         deadline = min(self.term_at, self.kill_at)
         return None if deadline == inf else max(0.0, deadline - now)
 
+
+class Process:
+    """What ``/proc/PID/stat`` says about a process."""
+
+    def __init__(self, pid: int, fields: list[bytes]) -> None:
+        self.pid = pid
+        self.has_exited = fields[0] in (b"Z", b"X")  # zombie or dead
+        self.parent = int(fields[1])
+        self.group = int(fields[2])
+        self.session = int(fields[3])
+        self.started = fields[19].decode()  # tells it from a later process with the same id
+
+
+class ProcessTree:
+    """The processes of a command: the tracked ones, the groups that they lead, and all their descendants.
+
+    At first, only the command itself is tracked, so a daemon leaves the tree when its parent exits. Call
+    `track_all` before sending a signal, because the orphans of that signal must stay in the tree. Without
+    ``/proc``, only the command's group is known. The pid 0 stands for no command.
+    """
+
+    def __init__(self, pid: int) -> None:
+        self._group = pid
+        self._session = 0
+        self._remembered: list[Process] = []
+        self.tracked: dict[int, str] = {}
+        """The start time of each tracked process, by its id."""
+        command = _read_process(pid) if _has_proc() else None
+        if command is not None:
+            self._session = command.session
+            self.tracked[pid] = command.started
+        elif pid:
+            self.tracked[pid] = ""
+
+    def remember(self) -> None:
+        """Note the command's descendants. Call this regularly, because a signal from the terminal can orphan
+        them before anybody calls `track_all`."""
+        self._forget_free_ids()
+        if self._group in self.tracked and _has_proc():
+            descendants = _read_descendants(self._group)
+            command = _read_process(self._group)
+            if command is not None and not command.has_exited:
+                self._remembered = descendants
+
+    def track_all(self) -> list[Process]:
+        """Track and return the running processes, including the orphans since the last `remember`."""
+        self.track_attached(self._remembered)
+        processes = self.running()
+        self.tracked.update((process.pid, process.started) for process in processes)
+        return processes
+
+    def track_attached(self, processes: Iterable[Process]) -> None:
+        """Track those that are still in the command's session or read a terminal, unlike a daemon."""
+        for earlier in processes:
+            process = _read_process(earlier.pid)
+            if process is None or process.started != earlier.started:
+                continue
+            if process.session == self._session or _reads_terminal(process.pid):
+                self.tracked[process.pid] = process.started
+
+    def running(self) -> list[Process]:
+        """Return the running processes of the tree."""
+        processes = _read_running_processes()
+        self._forget_free_ids()
+        dependents: dict[int, list[Process]] = {}
+        for process in processes:
+            for pid in {process.pid, process.parent, process.group}:
+                dependents.setdefault(pid, []).append(process)
+        found: dict[int, Process] = {}
+        pending = [pid for pid in self.tracked if pid == self._group or not _is_local_server(pid)]
+        while pending:
+            for process in dependents.pop(pending.pop(), []):
+                if process.group == self._group or not _is_local_server(process.pid):
+                    found[process.pid] = process
+                    pending.append(process.pid)
+        return list(found.values())
+
+    def is_group_alive(self) -> bool:
+        """Whether a process of the command's own group is running."""
+        self._forget_free_ids()
+        if self._group not in self.tracked:
+            return False
+        return not _has_proc() or any(process.group == self._group for process in _read_running_processes())
+
+    def signal_group(self, number: signal.Signals) -> None:
+        self._forget_free_ids()
+        if self._group in self.tracked:
+            send_signal(-self._group, number)
+
+    def signal_all(self, number: signal.Signals) -> None:
+        processes = self.track_all()
+        self.signal_group(number)
+        for process in processes:
+            if process.group != self._group:
+                send_signal(process.pid, number)
+
     def kill(self) -> None:
-        """Stop and then kill all processes of the command, as far as permissions allow."""
-        self._signal_group(signal.SIGSTOP)
+        """Stop and then kill all processes, as far as permissions allow."""
+        # This lists them before it stops them. If coord is still exiting, the kernel sends SIGHUP to a
+        # stopped group, whose children then become orphans.
+        self.signal_all(signal.SIGSTOP)
         for _ in range(PASSES):
-            known = len(self._processes)
-            self._signal_all(signal.SIGSTOP)
-            if len(self._processes) == known:
+            known = set(self.tracked)
+            self.signal_all(signal.SIGSTOP)
+            if known.issuperset(self.tracked):
                 break
         for _ in range(PASSES):
-            self._signal_all(signal.SIGKILL)
-            if not self._any_alive():
+            self.signal_all(signal.SIGKILL)
+            if not self.running() and not self.is_group_alive():
                 return
 
-    def _signal_all(self, number: signal.Signals) -> None:
-        if not self.group:
-            return
-        self._processes.update(group_and_descendants(self.group))
-        self._signal_group(number)
-        for process in self._alive():
-            try:
-                os.kill(process[0], number)
-            except (ProcessLookupError, PermissionError):
-                pass
-
-    def _signal_group(self, number: signal.Signals) -> None:
-        if not self.group:
-            return
-        try:
-            os.killpg(self.group, number)
-        except (ProcessLookupError, PermissionError):
-            pass
-
-    def _any_alive(self) -> bool:
-        if not self.group:
-            return False
-        self._processes.update(group_and_descendants(self.group))
-        return bool(self._alive()) or (not _has_proc() and _group_exists(self.group))
-
-    def _alive(self) -> list[Process]:
-        return [
-            process
-            for process in self._processes
-            if any(stat[:2] == process for stat in _read_stat(process[0]))
-        ]
+    def _forget_free_ids(self) -> None:
+        """The kernel can reuse an id once both the process and its group are gone."""
+        has_proc = _has_proc()
+        for pid, started in list(self.tracked.items()):
+            process = _read_process(pid) if has_proc else None
+            is_ours = process.started == started if process else _group_exists(pid)
+            if not is_ours:
+                del self.tracked[pid]
 
 
-def group_and_descendants(group: int) -> set[Process]:
-    """Return the processes of a group and all their descendants. The set is empty without ``/proc``."""
-    stats = [stat for name in _pids() for stat in _read_stat(int(name))]
-    processes = {(pid, started) for pid, started, _, pgrp in stats if pgrp == group}
-    while True:
-        parents = {pid for pid, _ in processes}
-        more = {(pid, started) for pid, started, parent, _ in stats if parent in parents} - processes
-        if not more:
-            return processes
-        processes |= more
-
-
-def is_group_alive(group: int) -> bool:
-    return _group_exists(group) and (not _has_proc() or bool(group_and_descendants(group)))
-
-
-def _read_stat(pid: int) -> Iterator[tuple[int, str, int, int]]:
-    """Yield one tuple of the process's id, start time, parent and group, or nothing if it has exited."""
+def send_signal(pid: int, number: signal.Signals) -> None:
+    """Signal a process, or a group if `pid` is negative, unless it is gone or belongs to another user."""
     try:
-        with open(f"/proc/{pid}/stat", "rb") as file:
-            # The name, in parentheses, may contain anything.
-            fields = file.read().rpartition(b")")[2].split()
+        os.kill(pid, number)
+    except (ProcessLookupError, PermissionError):
+        pass
+
+
+def _read_process(pid: int) -> Process | None:
+    # The name, in parentheses, may contain anything.
+    fields = _read_file(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+    return Process(pid, fields) if fields else None
+
+
+def _read_running_processes() -> list[Process]:
+    if not _has_proc():
+        return []
+    processes = (_read_process(int(name)) for name in os.listdir("/proc") if name.isdecimal())
+    return [process for process in processes if process is not None and not process.has_exited]
+
+
+def _read_descendants(pid: int) -> list[Process]:
+    """Return the descendants without reading all of ``/proc``. Some kernels lack the files for that."""
+    descendants = []
+    pending = _read_children(pid)
+    while pending:
+        if process := _read_process(pending.pop()):
+            descendants.append(process)
+            pending += _read_children(process.pid)
+    return descendants
+
+
+def _read_children(pid: int) -> list[int]:
+    try:
+        threads = os.listdir(f"/proc/{pid}/task")
     except OSError:
-        return
-    if fields and fields[0] not in (b"Z", b"X"):  # zombie or dead
-        yield pid, fields[19].decode(), int(fields[1]), int(fields[2])
+        return []
+    children = b" ".join(_read_file(f"/proc/{pid}/task/{thread}/children") for thread in threads)
+    return [int(child) for child in children.split()]
 
 
-def _pids() -> list[str]:
-    return [name for name in os.listdir("/proc") if name.isdecimal()] if _has_proc() else []
+def _is_local_server(pid: int) -> bool:
+    return LOCAL_SERVER_ARGUMENTS in _read_file(f"/proc/{pid}/cmdline")
+
+
+def _reads_terminal(pid: int) -> bool:
+    try:
+        return os.readlink(f"/proc/{pid}/fd/0").startswith(("/dev/pts/", "/dev/tty"))
+    except OSError:
+        return False
+
+
+def _read_file(path: str) -> bytes:
+    """Return the content of a file in ``/proc``, or nothing if its process is gone."""
+    try:
+        with open(path, "rb", buffering=0) as file:
+            return file.read()
+    except OSError:
+        return b""
 
 
 def _has_proc() -> bool:
@@ -183,14 +291,15 @@ def now() -> float:
 
 def main() -> int:
     """Guard the process group named on standard input. Return the exit code."""
-    watchdog, unread = Watchdog(), b""
+    watchdog = Watchdog()
+    unread = b""
     while not watchdog.enforce(now()):
         ready, _, _ = select.select([0], [], [], watchdog.timeout(now()))
         if not ready:
             continue
         data = os.read(0, 65536)
         if not data:
-            watchdog.kill()
+            watchdog.tree.kill()
             break
         *lines, unread = (unread + data).split(b"\n")
         if any(watchdog.handle_line(line.decode()) for line in lines):

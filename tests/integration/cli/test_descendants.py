@@ -1,0 +1,175 @@
+"""Which descendants of a locked command end with it, and which survive."""
+
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.terminal import CTRL_C, Terminal
+from tests.integration.cli.test_run_locked import Beating, begin, ended, in_line, needs_proc
+from tests.integration.local.local_servers import kill_servers, servers_of
+from tests.support.waiting import WAIT_SECONDS, wait_until
+
+pytestmark = [pytest.mark.slow, needs_proc]
+
+IN_NEW_SESSION = "import subprocess, sys; subprocess.Popen(sys.argv[1:], start_new_session=True).wait()"
+SCRIPTS = {
+    "timeout": "timeout 100 {job}; true",
+    "job control": "set -m; {job} & wait",
+    "new session": f"{shlex.join([sys.executable, '-IS', '-c', IN_NEW_SESSION])} {{job}}; true",
+    "plain": "{job}; true",
+    "timeout as the command": "exec timeout 100 {job}",
+}
+STOPS = {
+    "SIGTERM": lambda terminal: terminal.signal(signal.SIGTERM),
+    "SIGKILL": lambda terminal: terminal.signal(signal.SIGKILL),
+    "Ctrl-C": lambda terminal: terminal.type(CTRL_C),
+    "hang-up": Terminal.hang_up,
+}
+WAIT_FOR_GO = "until [ -e go ]; do sleep 0.01; done"
+
+
+@pytest.fixture
+def job(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    job = Beating(tmp_path, "job")
+    yield job
+    Path("go").touch()
+    if job.beats() and not job.is_dead():
+        os.kill(job.pid(), signal.SIGKILL)
+
+
+def bash(script, job, *manner):
+    return ["bash", "-c", "exec 2> /dev/null; " + script.format(job=shlex.join(job.command(*manner)))]
+
+
+def watchdog_status(pid):
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return Path(f"/proc/{children[0]}/status")
+
+
+def wait_for_renewals(pid):
+    """Wait until coord and its watchdog have listed the descendants. Each renewal wakes the watchdog."""
+    status = watchdog_status(pid)
+
+    def wakeups():
+        return int(re.search(r"\nvoluntary_ctxt_switches:\s+(\d+)", status.read_text())[1])
+
+    before = wakeups()
+    wait_until(lambda: wakeups() > before + 2)
+
+
+def assert_survives(job):
+    wait_until(job.beats)
+    last = job.last()
+    wait_until(lambda: job.is_dead() or job.last() > last + 0.3)
+    assert not job.is_dead()
+
+
+@pytest.mark.parametrize("stop", STOPS)
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_the_job_ends_before_the_lock_passes_on(lasting, job, script, stop):
+    lock = [sys.executable, "-m", "coord", "--server", lasting.address, "lock", "--session-timeout", "60"]
+    with Terminal([*lock, "/job", "--", *bash(SCRIPTS[script], job)]) as terminal:
+        wait_until(job.beats)
+        wait_for_renewals(terminal.pid)
+        STOPS[stop](terminal)
+        if (script, stop) == ("timeout", "Ctrl-C"):  # bash keeps waiting, as it does without coord
+            assert_survives(job)
+            assert in_line(lasting, "/job")
+            terminal.signal(signal.SIGTERM)
+        if stop == "SIGKILL":
+            wait_until(job.is_dead)
+            assert in_line(lasting, "/job")
+        else:
+            wait_until(lambda: not in_line(lasting, "/job"))
+            assert job.is_dead()
+
+
+@pytest.mark.parametrize("words", [["lock"], ["elect"], ["once", "--cron", "0 0 1 1 *"]], ids=lambda w: w[0])
+@pytest.mark.parametrize("script", ["timeout", "new session"])
+def test_sigterm_ends_a_job_that_has_just_started(lasting, job, words, script):
+    process = begin(lasting, *words, "/job", "--", *bash(SCRIPTS[script], job), stdin=subprocess.DEVNULL)
+    wait_until(job.beats)
+    process.terminate()
+    assert ended(process)[0] == 143
+    assert job.is_dead()
+
+
+@pytest.mark.parametrize("number", [signal.SIGQUIT, signal.SIGKILL])
+def test_a_job_that_ignores_sigterm_keeps_the_lock_until_a_further_signal(lasting, job, number):
+    command = bash("ulimit -c 0; " + SCRIPTS["new session"], job, "stubborn")
+    process = begin(lasting, "lock", "/job", "--", *command, stdin=subprocess.DEVNULL)
+    wait_until(job.beats)
+    process.terminate()
+    assert "waiting for them" in process.stderr.readline()
+    assert in_line(lasting, "/job")
+    process.send_signal(number)
+    ended(process)
+    wait_until(job.is_dead)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_a_daemon_that_has_just_detached_survives(lasting, job, number):
+    script = f"(setsid {{job}} & {WAIT_FOR_GO}); kill -{number.value} $PPID; sleep 100"
+    process = begin(lasting, "lock", "/job", "--", *bash(script, job), stdin=subprocess.DEVNULL)
+    wait_until(job.beats)
+    wait_for_renewals(process.pid)
+    Path("go").touch()
+    ended(process)
+    assert_survives(job)
+
+
+def test_a_daemon_that_the_cleanup_starts_survives(lasting, job):
+    script = f"restart() {{{{ setsid {{job}} & {WAIT_FOR_GO}; }}}}; trap restart EXIT; kill $PPID; sleep 100"
+    process = begin(lasting, "lock", "/job", "--", *bash(script, job))
+    wait_until(job.beats)
+    wait_for_renewals(process.pid)
+    Path("go").touch()
+    assert ended(process)[0] == 143
+    assert_survives(job)
+
+
+@pytest.mark.parametrize("status", [0, 130, 255])
+def test_what_a_finished_command_leaves_behind_survives(lasting, job, status):
+    script = f"set -m; {{job}} & {WAIT_FOR_GO}; exit {status}"
+    process = begin(lasting, "lock", "/job", "--", *bash(script, job), start_new_session=True)
+    wait_until(job.beats)
+    wait_for_renewals(process.pid)
+    Path("go").touch()
+    assert ended(process) == (status, "")
+    assert_survives(job)
+
+
+SUBREAPER = """
+import ctypes, sys, time
+from coord import blocking
+PR_SET_CHILD_SUBREAPER = 36
+assert ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
+with blocking.connect(sys.argv[1]):
+    print("connected", flush=True)
+    time.sleep(100)
+"""
+"""Like an init process, this program remains the parent of the local server that it starts."""
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_a_local_server_is_never_signalled(lasting, tmp_path, number):
+    hosts = f"local:{tmp_path / 'data'}"
+    command = [sys.executable, "-c", SUBREAPER, hosts]
+    process = begin(lasting, "lock", "/job", "--", *command, stdout=subprocess.PIPE)
+    assert process.stdout.readline() == "connected\n"
+    try:
+        server = min(servers_of(tmp_path / "data"))
+        process.send_signal(number)
+        ended(process)
+        read = [sys.executable, "-m", "coord", "--server", hosts, "ls", "/"]
+        subprocess.run(read, check=True, timeout=WAIT_SECONDS)
+        assert server in servers_of(tmp_path / "data")
+    finally:
+        kill_servers(tmp_path / "data")

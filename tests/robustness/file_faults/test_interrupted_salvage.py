@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from coord.__main__ import main
+from coord.server.disk.log_volume import LogVolumeMissing
 from coord.server.disk.recovery import recover
 from coord.storage.unfinished import is_unfinished
 from tests.robustness.file_faults.children import linux_only, run
-from tests.robustness.file_faults.hosts import Host
+from tests.robustness.file_faults.hosts import Host, contents_of
 from tests.robustness.file_faults.interception import Site, intercept
 from tests.robustness.file_faults.scenarios import ZNODES, write_snapshot_and_log
 from tests.unit.operating.backups import a_backup
@@ -26,9 +27,13 @@ def interrupted(tmp_path: Path) -> Host:
     """A host whose salvage has failed just after it has moved the old snapshots away."""
     host = Host(tmp_path / "host")
     write_snapshot_and_log(host)
+    interrupt_salvage(host, after_moving="snapshots")
+    return host
 
+
+def interrupt_salvage(host: Host, *, after_moving: str) -> None:
     def fail_after_move(site: Site) -> None:
-        if site.operation == "sync" and (host.data / "coord/salvaged-1/snapshots").exists():
+        if site.operation == "sync" and (host.data / "coord/salvaged-1" / after_moving).exists():
             raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     def salvage() -> int:
@@ -37,7 +42,6 @@ def interrupted(tmp_path: Path) -> Host:
 
     assert run(salvage).status == 1
     assert is_unfinished(host.data / "coord")
-    return host
 
 
 @linux_only
@@ -99,3 +103,46 @@ def test_a_salvage_waits_for_the_log_volume(tmp_path: Path, capsys: pytest.Captu
     (tmp_path / "unmounted").rename(tmp_path / "logs")
     assert main(salvage) == 0
     assert host.served_znodes() == ZNODES
+
+
+@pytest.fixture
+def without_setting(tmp_path: Path) -> Host:
+    """A host whose zoo.cfg no longer names the directory that has its log."""
+    host = Host(tmp_path / "host", has_log_volume=True)
+    write_snapshot_and_log(host)
+    assert host.served_znodes() == ZNODES
+    host.zoo_cfg.write_text(host.zoo_cfg.read_text().replace("dataLogDir", "#dataLogDir"))
+    return host
+
+
+@pytest.mark.slow
+def test_a_salvage_without_data_log_dir_fails_until_the_log_is_given_up(
+    without_setting: Host, capsys: pytest.CaptureFixture[str]
+) -> None:
+    salvage = ["salvage", str(without_setting.zoo_cfg), "--write"]
+    before = contents_of(without_setting.root)
+    assert main(salvage) == 1
+    assert "set dataLogDir again" in capsys.readouterr().err
+    assert contents_of(without_setting.root) == before
+    (without_setting.data / "coord/separate-log").unlink()
+    assert main(salvage) == 0
+    assert without_setting.served_znodes()
+
+
+@linux_only
+@pytest.mark.slow
+def test_the_salvage_of_a_log_that_was_moved_back_can_be_repeated(without_setting: Host) -> None:
+    (without_setting.root / "logs/coord/log").rename(without_setting.data / "coord/log")
+    interrupt_salvage(without_setting, after_moving="log")
+    assert main(["salvage", str(without_setting.zoo_cfg), "--write"]) == 0
+    assert without_setting.served_znodes() == ZNODES
+
+
+@pytest.mark.slow
+def test_a_restore_records_that_the_log_is_separate(tmp_path: Path) -> None:
+    host = Host(tmp_path / "host", has_log_volume=True)
+    a_backup(tmp_path / "backup")
+    assert main(["restore", str(tmp_path / "backup"), str(host.zoo_cfg)]) == 0
+    host.configure(f"dataLogDir={host.data}")
+    with pytest.raises(LogVolumeMissing, match="set dataLogDir again"):
+        host.served_znodes()

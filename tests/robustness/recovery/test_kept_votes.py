@@ -1,4 +1,4 @@
-"""A healthy member keeps its vote when a replaced machine boots, or when its log volume is mounted late."""
+"""A healthy member keeps its vote when a replaced machine boots, or when its log volume is missing."""
 
 from __future__ import annotations
 
@@ -101,7 +101,8 @@ def test_a_machine_that_is_admitted_again_makes_its_replacement_stale(tmp_path: 
     run_cluster(scenario, tmp_path, joined=False)
 
 
-async def mount_late(cluster: Cluster) -> None:
+async def write_to_log_volumes(cluster: Cluster) -> set[str]:
+    """Run the members with a dataLogDir, kill them, and return the paths that were written."""
     for machine in cluster.machines:
         machine.configure(cluster.machines)
         machine.zoo_cfg.write_text(f"{machine.zoo_cfg.read_text()}dataLogDir={machine.directory / 'log'}\n")
@@ -114,6 +115,11 @@ async def mount_late(cluster: Cluster) -> None:
     written = {write.path for write in cluster.writes}
     for machine in cluster.machines:
         await machine.kill()
+    return written
+
+
+async def mount_late(cluster: Cluster) -> None:
+    written = await write_to_log_volumes(cluster)
     for machine in cluster.machines:
         shutil.move(machine.directory / "log", machine.directory / "volume")
         (machine.directory / "log").mkdir()
@@ -131,3 +137,28 @@ async def mount_late(cluster: Cluster) -> None:
 @pytest.mark.parametrize("joined", [False, True], ids=["static", "joined"])
 def test_the_members_wait_for_their_log_volumes(tmp_path: Path, joined: bool) -> None:
     run_cluster(mount_late, tmp_path, joined=joined)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("joined", [False, True], ids=["static", "joined"])
+def test_the_members_keep_their_votes_without_data_log_dir(tmp_path: Path, joined: bool) -> None:
+    def is_waiting(machine: Machine) -> bool:
+        return any("set dataLogDir again" in line for line in machine.host.log)
+
+    async def scenario(cluster: Cluster) -> None:
+        written = await write_to_log_volumes(cluster)
+        for machine in cluster.machines:
+            machine.zoo_cfg.write_text(machine.zoo_cfg.read_text().replace("dataLogDir", "#dataLogDir"))
+            machine.start()
+        await cluster.write_until(lambda: all(map(is_waiting, cluster.machines)), "the members wait")
+        assert all(map(has_vote, cluster.machines))
+        first, *others = cluster.machines
+        for machine in others:
+            await machine.kill()
+            machine.zoo_cfg.write_text(machine.zoo_cfg.read_text().replace("#dataLogDir", "dataLogDir"))
+            machine.start()
+        (first.data_dir / "coord/separate-log").unlink()
+        await cluster.write_until(cluster.is_healthy, "the member that has given up its log catches up")
+        assert written <= cluster.views[first].paths
+
+    run_cluster(scenario, tmp_path, joined=joined)

@@ -24,7 +24,7 @@ from coord.server.disk.recovering_voter import INITIALIZE
 from coord.server.disk.recovery import recover
 from coord.server.disk.writer import WriteTask, write_task
 from coord.state.machine import ensemble_of
-from coord.storage import metadata_files
+from coord.storage import metadata_files, unfinished
 from coord.storage.files import DirectoryInUse, StorageDamaged, StorageFailed, UnknownFormat
 from coord.storage.log import Log
 from coord.storage.metadata_files import SavedEpochs
@@ -156,10 +156,70 @@ def test_a_start_without_the_log_volume_changes_nothing(tmp_path: Path, members:
     assert not is_recovering(two_disks)
 
 
-def test_a_member_catches_up_if_its_log_volume_is_removed_with_the_log(tmp_path: Path) -> None:
+@pytest.mark.parametrize("members", [MEMBERS, {}], ids=["member", "standalone"])
+@pytest.mark.parametrize("names_data_dir", [False, True])
+def test_a_start_without_a_separate_data_log_dir_changes_nothing(
+    tmp_path: Path, members: dict, names_data_dir: bool
+) -> None:
+    two_disks = replace(config(tmp_path / "data"), members=members, data_log_dir=tmp_path / "log")
+    with recover(two_disks):
+        become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
+    one_disk = replace(two_disks, data_log_dir=two_disks.data_dir if names_data_dir else None)
+    before = files_in(tmp_path)
+    with pytest.raises(LogVolumeMissing, match="set dataLogDir again"), recover(one_disk):
+        pass
+    assert files_in(tmp_path) == before
+    assert not is_recovering(two_disks)
+
+
+@pytest.fixture
+def without_setting(tmp_path: Path) -> Config:
+    """The configuration of a voter whose log is in a dataLogDir that is no longer set."""
     one_disk = config(tmp_path / "data")
     with recover(replace(one_disk, data_log_dir=tmp_path / "log")):
         become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
+    return one_disk
+
+
+def test_a_member_catches_up_once_its_separate_log_is_given_up(without_setting: Config) -> None:
+    with pytest.raises(LogVolumeMissing) as missing, recover(without_setting):
+        pass
+    program, marker = shlex.split(str(missing.value).split("`")[1])
+    assert program == "rm"
+    Path(marker).unlink()
+    assert is_recovering(without_setting)
+
+
+def test_a_log_that_was_moved_back_is_the_only_log(without_setting: Config, tmp_path: Path) -> None:
+    (tmp_path / "log/coord/log").rename(tmp_path / "data/coord/log")
+    assert not is_recovering(without_setting)
+    shutil.rmtree(tmp_path / "data/coord/log")
+    assert is_recovering(without_setting)
+
+
+def test_the_repair_of_a_log_that_was_moved_back_resumes(without_setting: Config, tmp_path: Path) -> None:
+    (tmp_path / "log/coord/log").rename(tmp_path / "data/coord/log.kept")
+    assert is_recovering(without_setting)
+
+
+def test_an_interrupted_restore_is_not_taken_for_a_lost_setting(
+    without_setting: Config, tmp_path: Path
+) -> None:
+    unfinished.begin(tmp_path / "data/coord")
+    with pytest.raises(unfinished.CommandInterrupted), recover(without_setting):
+        pass
+
+
+@pytest.mark.parametrize(
+    "log_dir", [None, "data", pytest.param("link", marks=pytest.mark.posix("creates a symbolic link"))]
+)
+def test_a_member_catches_up_if_its_only_log_is_deleted(tmp_path: Path, log_dir: str | None) -> None:
+    one_disk = config(tmp_path / "data")
+    if log_dir == "link":
+        (tmp_path / "link").symlink_to(tmp_path / "data")
+    with recover(replace(one_disk, data_log_dir=tmp_path / log_dir if log_dir else None)):
+        become(tmp_path / "data" / "coord", SavedEpochs(5, 4))
+    shutil.rmtree(tmp_path / "data/coord/log")
     assert is_recovering(one_disk)
 
 

@@ -173,3 +173,47 @@ def test_a_local_server_is_never_signalled(lasting, tmp_path, number):
         assert server in servers_of(tmp_path / "data")
     finally:
         kill_servers(tmp_path / "data")
+
+
+CAREFUL_JOB = """
+import pathlib, signal, sys, time
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+try:
+    pathlib.Path("ready").touch()
+    time.sleep(100)
+finally:
+    pathlib.Path("cleaning").touch()
+    time.sleep(0.3)
+    pathlib.Path("cleaned").touch()
+"""
+"""A second SIGTERM would interrupt this job's cleanup."""
+
+
+@pytest.mark.parametrize("condition", ["TERM", "EXIT"])
+def test_a_job_that_its_parent_has_signalled_finishes_its_cleanup(lasting, tmp_path, condition):
+    stop = "kill $!; until [ -e cleaning ]; do sleep 0.01; done; exit 1"
+    script = f"trap '{stop}' {condition}; setsid \"$@\" & wait"
+    command = ["bash", "-c", script, "bash", sys.executable, "-IS", "-c", CAREFUL_JOB]
+    process = begin(lasting, "lock", "/job", "--", *command, cwd=tmp_path)
+    wait_until((tmp_path / "ready").exists)
+    process.terminate()
+    wait_until(lambda: not in_line(lasting, "/job"))
+    assert (tmp_path / "cleaned").exists()
+    ended(process)
+
+
+def test_a_job_ends_if_its_parent_handles_the_signal_without_stopping_it(lasting, job):
+    process = begin(lasting, "lock", "/job", "--", *bash("trap 'exit 0' TERM; setsid {job} & wait", job))
+    wait_until(job.beats)
+    process.terminate()
+    assert ended(process)[0] == 0
+    assert job.is_dead()
+
+
+def test_a_command_that_succeeds_after_a_reload_has_finished(lasting, job):
+    script = f"trap 'touch go' HUP; setsid {{job}} & {WAIT_FOR_GO}; exit 0"
+    process = begin(lasting, "lock", "/job", "--", *bash(script, job))
+    wait_until(job.beats)
+    process.send_signal(signal.SIGHUP)
+    assert ended(process) == (0, "")
+    assert_survives(job)

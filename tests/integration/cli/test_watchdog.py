@@ -108,3 +108,19 @@ def test_no_process_can_fork_while_all_are_killed(tmp_path: Path) -> None:
             wait_until(lambda: len(there()) >= 20, interval=0)
             ProcessTree(spawner.pid).kill()
         assert there() == []
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not Path("/proc/self/stat").exists(), reason="descendants are found by /proc")
+def test_a_large_command_is_listed_less_often() -> None:
+    script = "exec 3<&0; for _ in $(seq 49); do cat <&3 & done; echo; wait"
+    with subprocess.Popen(["sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as command:
+        command.stdout.readline()
+        tree = ProcessTree(command.pid)
+        tree.remember(0.0)
+        first = tree.remembered
+        assert len(first) == 50
+        tree.remember(0.4)
+        assert tree.remembered is first
+        tree.remember(0.6)
+        assert tree.remembered is not first

@@ -37,6 +37,8 @@ POLL_SECONDS = 0.02
 """How often to check for remaining processes while a command is being ended."""
 PASSES = 10
 """How many times to look for processes that were started while others were being killed."""
+REMEMBER_SECONDS_PER_THREAD = 0.01
+"""Listing a command's descendants reads a file for each thread, so a large command is listed less often."""
 LOCAL_SERVER_ARGUMENTS = b"\0-m\0coord.operating.commands.local_server\0"
 """Identifies the server of `local:`, which other programs share with the command that has started it."""
 
@@ -74,7 +76,7 @@ class Watchdog:
             self.tree.signal_all(signal.SIGTERM)
             self.tree.signal_all(signal.SIGCONT)  # a stopped process would not receive SIGTERM
         if not self.terminating:
-            self.tree.remember()
+            self.tree.remember(now)
             return False
         return not self.tree.track_all() and not self.tree.is_group_alive()
 
@@ -95,7 +97,9 @@ class Process:
         self.parent = int(fields[1])
         self.group = int(fields[2])
         self.session = int(fields[3])
+        self.threads = int(fields[17])
         self.started = fields[19].decode()  # tells it from a later process with the same id
+        self.handles_sigterm = bool(int(fields[31]) & 1 << (signal.SIGTERM - 1))
 
 
 class ProcessTree:
@@ -109,7 +113,9 @@ class ProcessTree:
     def __init__(self, pid: int) -> None:
         self._group = pid
         self._session = 0
-        self._remembered: list[Process] = []
+        self._remember_at = -inf
+        self.remembered: list[Process] = []
+        """The command and its descendants, as `remember` last saw them while the command ran."""
         self.tracked: dict[int, str] = {}
         """The start time of each tracked process, by its id."""
         command = _read_process(pid) if _has_proc() else None
@@ -119,19 +125,22 @@ class ProcessTree:
         elif pid:
             self.tracked[pid] = ""
 
-    def remember(self) -> None:
+    def remember(self, now: float) -> None:
         """Note the command's descendants. Call this regularly, because a signal from the terminal can orphan
         them before anybody calls `track_all`."""
         self._forget_free_ids()
-        if self._group in self.tracked and _has_proc():
-            descendants = _read_descendants(self._group)
-            command = _read_process(self._group)
-            if command is not None and not command.has_exited:
-                self._remembered = descendants
+        if now < self._remember_at or self._group not in self.tracked or not _has_proc():
+            return
+        descendants = _read_descendants(self._group)
+        command = _read_process(self._group)
+        if command is not None and not command.has_exited:
+            self.remembered = [command, *descendants]
+            threads = sum(process.threads for process in self.remembered)
+            self._remember_at = now + threads * REMEMBER_SECONDS_PER_THREAD
 
     def track_all(self) -> list[Process]:
         """Track and return the running processes, including the orphans since the last `remember`."""
-        self.track_attached(self._remembered)
+        self.track_attached(self.remembered)
         processes = self.running()
         self.tracked.update((process.pid, process.started) for process in processes)
         return processes

@@ -189,21 +189,22 @@ finally:
 """A second SIGTERM would interrupt this job's cleanup."""
 
 
-@pytest.mark.parametrize("condition", ["TERM", "EXIT"])
+@pytest.mark.parametrize("condition", ["TERM", "INT", "EXIT"])
 def test_a_job_that_its_parent_has_signalled_finishes_its_cleanup(lasting, tmp_path, condition):
     stop = "kill $!; until [ -e cleaning ]; do sleep 0.01; done; exit 1"
     script = f"trap '{stop}' {condition}; setsid \"$@\" & wait"
     command = ["bash", "-c", script, "bash", sys.executable, "-IS", "-c", CAREFUL_JOB]
     process = begin(lasting, "lock", "/job", "--", *command, cwd=tmp_path)
     wait_until((tmp_path / "ready").exists)
-    process.terminate()
+    process.send_signal(signal.SIGINT if condition == "INT" else signal.SIGTERM)
     wait_until(lambda: not in_line(lasting, "/job"))
     assert (tmp_path / "cleaned").exists()
     ended(process)
 
 
-def test_a_job_ends_if_its_parent_handles_the_signal_without_stopping_it(lasting, job):
-    process = begin(lasting, "lock", "/job", "--", *bash("trap 'exit 0' TERM; setsid {job} & wait", job))
+def test_a_job_ends_if_its_ancestors_handle_the_signal_without_stopping_it(lasting, job):
+    script = """trap 'exit 0' TERM; setsid bash -c 'trap exit TERM; "$@"; true' bash {job} & wait"""
+    process = begin(lasting, "lock", "/job", "--", *bash(script, job))
     wait_until(job.beats)
     process.terminate()
     assert ended(process)[0] == 0

@@ -27,7 +27,6 @@ import select
 import signal
 import sys
 import time
-from collections.abc import Iterable
 from math import inf
 
 DONE, ENDED = 0, 1
@@ -73,8 +72,7 @@ class Watchdog:
             return True
         if now >= self.term_at and not self.terminating:
             self.terminating = True
-            self.tree.signal_all(signal.SIGTERM)
-            self.tree.signal_all(signal.SIGCONT)  # a stopped process would not receive SIGTERM
+            self.tree.terminate()
         if not self.terminating:
             self.tree.remember(now)
             return False
@@ -99,7 +97,6 @@ class Process:
         self.session = int(fields[3])
         self.threads = int(fields[17])
         self.started = fields[19].decode()  # tells it from a later process with the same id
-        self.handles_sigterm = bool(int(fields[31]) & 1 << (signal.SIGTERM - 1))
 
 
 class ProcessTree:
@@ -140,14 +137,14 @@ class ProcessTree:
 
     def track_all(self) -> list[Process]:
         """Track and return the running processes, including the orphans since the last `remember`."""
-        self.track_attached(self.remembered)
+        self._track_remembered()
         processes = self.running()
         self.tracked.update((process.pid, process.started) for process in processes)
         return processes
 
-    def track_attached(self, processes: Iterable[Process]) -> None:
+    def _track_remembered(self) -> None:
         """Track those that are still in the command's session or read a terminal, unlike a daemon."""
-        for earlier in processes:
+        for earlier in self.remembered:
             process = _read_process(earlier.pid)
             if process is None or process.started != earlier.started:
                 continue
@@ -181,14 +178,17 @@ class ProcessTree:
     def signal_group(self, number: signal.Signals) -> None:
         self._forget_free_ids()
         if self._group in self.tracked:
-            send_signal(-self._group, number)
+            _send_signal(-self._group, number)
 
-    def signal_all(self, number: signal.Signals) -> None:
-        processes = self.track_all()
-        self.signal_group(number)
-        for process in processes:
-            if process.group != self._group:
-                send_signal(process.pid, number)
+    def signal_all(self, *numbers: signal.Signals) -> None:
+        others = [process for process in self.track_all() if process.group != self._group]
+        for number in numbers:
+            self.signal_group(number)
+            for process in others:
+                _send_signal(process.pid, number)
+
+    def terminate(self) -> None:
+        self.signal_all(signal.SIGTERM, signal.SIGCONT)  # a stopped process would not receive SIGTERM
 
     def kill(self) -> None:
         """Stop and then kill all processes, as far as permissions allow."""
@@ -215,7 +215,7 @@ class ProcessTree:
                 del self.tracked[pid]
 
 
-def send_signal(pid: int, number: signal.Signals) -> None:
+def _send_signal(pid: int, number: signal.Signals) -> None:
     """Signal a process, or a group if `pid` is negative, unless it is gone or belongs to another user."""
     try:
         os.kill(pid, number)

@@ -105,7 +105,8 @@ def import_(file: str, **options: Any) -> Job:
 
     A parent whose ACL does not let everyone create children has an additional ACL entry for the user
     coord-import until the import is complete. To resume below such a parent, repeat the command as the same
-    user, on the same machine and with the same connection string.
+    user, on the same machine and with the same connection string. If the server has disabled the digest
+    scheme, the parent's own ACL must let you create children.
     """
     source = ImportFile(file)
     job = with_client(import_resumably, source, **options)

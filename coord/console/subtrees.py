@@ -126,8 +126,7 @@ async def copy(zk: Client, fields: Fields, progress: Progress) -> None:
     with TemporaryDirectory(prefix="coord-") as directory:
         file = Path(directory) / "copied"
         await _export_to_file(zk, path, file, progress)
-        await zk.ensure_path(target.rpartition("/")[0] or "/")
-        await import_subtree(zk, progress, ImportFile(str(file)), target)
+        await import_subtree(zk, progress, ImportFile(str(file)), target, make_parents=True)
     if is_move:
         await _delete_copied(zk, originals, progress)
 

@@ -299,6 +299,13 @@ SNAPSHOT_CHUNK_BYTES = 4 * 1024 * 1024
 SNAPSHOTS_RETAINED = 3
 """`autopurge.snapRetainCount`: how many verified snapshots are kept, with the log that the oldest needs."""
 
+# -- files that are read whole ------------------------------------------------------------------------
+CONFIG_FILE_BYTES_MAX = 16 * 1024 * 1024
+"""The largest configuration, secret, key or certificate file. A system's CA bundle has about 250 KB."""
+
+INVENTORY_BYTES_MAX = 1024 * 1024 * 1024
+"""The largest inventory of one broker. It allows a kilobyte for each of a million replicas."""
+
 # -- znodes -------------------------------------------------------------------------------------------
 EPOCHS_SKIPPED = 1 << 16
 """How many epochs a takeover from ZooKeeper skips, and a rollback if the clock is wrong. Clients may have

@@ -94,7 +94,8 @@ class ColonAwareBashComplete(BashComplete):
             dir) compopt -o dirnames ;;
             file) compopt -o default ;;
         esac
-    done < <(COMP_WORDS="${COMP_LINE:0:COMP_POINT}" %(complete_var)s=bash_complete "$1" 2>/dev/null)
+    done < <(COMP_WORDS="${COMP_LINE:0:COMP_POINT}" COMP_PART="${2-}" \\
+        %(complete_var)s=bash_complete "$1" 2>/dev/null)
 }
 complete -o nosort -F %(complete_func)s %(prog_name)s
 """
@@ -109,6 +110,9 @@ complete -o nosort -F %(complete_func)s %(prog_name)s
     def complete(self) -> str:
         words, incomplete = self.get_completion_args()
         cut = max(incomplete.rfind(separator) for separator in ":=") + 1
+        # Depending on its settings and on quotes, bash also splits before an "@".
+        if os.environ.get("COMP_PART", "").startswith("@"):
+            cut = max(cut, incomplete.rfind("@"))
         items = self.get_completions(words, incomplete)
         return "\n".join(f"{item.type},{shell_quote(item.value[cut:])}" for item in items)
 

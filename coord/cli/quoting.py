@@ -17,6 +17,8 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from coord.internal.patterns import repeated
+
 
 class Command(NamedTuple):
     text: str
@@ -43,24 +45,30 @@ class Cursor(NamedTuple):
 
 
 WORD_KINDS: Final = ("quoted", "posix", "plain")
-_TOKENS: Final = r"""
-    (?P<blank>(?:[ \t\r\f\v] | \\\r?\n)+)
-  | (?P<end>[\n{end}])
-  | (?P<comment>\#(?=[ \t]+\S)[^\n]*)
-  | (?P<quoted>(?:"[^"]*" | '[^']*')(?=[\s{end}]|\Z))
-  | (?P<posix>(?:'[^']*' | "(?:[^"\\] | \\.)*")(?:[^\s'"\\{end}] | \\.? | '[^']*' | "(?:[^"\\] | \\.)*")*)
-  | (?P<open>['"])
-  | (?P<plain>{plain}+)
-"""
-_FLAGS: Final = re.VERBOSE | re.DOTALL | re.ASCII
-_PLAIN: Final = re.compile(_TOKENS.format(end="", plain=r"\S"), _FLAGS)
-_WITH_SEMICOLONS: Final = re.compile(
-    # A semicolon between quotes does not end the command, even if the quotes are part of a plain word.
-    _TOKENS.format(end=";", plain=r"""(?:\\; | "[^"\s]*" | '[^'\s]*' | [^;\s])"""),
-    _FLAGS,
-)
+_BLANKS: Final = repeated(r"[ \t\r\f\v] | \\\r?\n", "+")
+_ESCAPED_TEXT: Final = repeated(r'[^"\\] | \\.')
+
+
+def _token_pattern(end: str, plain: str) -> re.Pattern[str]:
+    """`end` has the characters besides a newline that end a command. `plain` matches an unquoted word."""
+    posix_rest = repeated(rf"""[^\s'"\\{end}] | \\.? | '[^']*' | "{_ESCAPED_TEXT}" """)
+    return re.compile(
+        rf"""(?P<blank>{_BLANKS})
+          | (?P<end>[\n{end}])
+          | (?P<comment>\#(?=[ \t]+\S)[^\n]*)
+          | (?P<quoted>(?:"[^"]*" | '[^']*')(?=[\s{end}]|\Z))
+          | (?P<posix>(?:'[^']*' | "{_ESCAPED_TEXT}"){posix_rest})
+          | (?P<open>['"])
+          | (?P<plain>{plain})""",
+        re.VERBOSE | re.DOTALL | re.ASCII,
+    )
+
+
+_PLAIN: Final = _token_pattern("", r"\S+")
+# A semicolon between quotes does not end the command, even if the quotes are part of a plain word.
+_WITH_SEMICOLONS: Final = _token_pattern(";", repeated(r"""\\; | "[^"\s]*" | '[^'\s]*' | [^;\s]""", "+"))
 _COMMENT: Final = re.compile(r"(?P<comment>#[^\n]*)")
-_POSIX_QUOTED: Final = re.compile(r"""'([^']*)' | "((?:[^"\\] | \\.)*)" | \\(.)""", re.VERBOSE | re.DOTALL)
+_POSIX_QUOTED: Final = re.compile(rf"""'([^']*)' | "({_ESCAPED_TEXT})" | \\(.)""", re.VERBOSE | re.DOTALL)
 _QUOTING: Final = re.compile(r"[\\'\"]")
 _SECRET: Final = re.compile(r"(?:^|[\s;])(?:addauth|--auth)\b|\bdigest\s+\S+:", re.IGNORECASE)
 

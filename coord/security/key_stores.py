@@ -23,7 +23,10 @@ from tempfile import NamedTemporaryFile
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord.errors import ConfigError, how_to_install
+from coord.internal.patterns import repeated
 from coord.internal.text_files import SAVE_AS_UTF_8, decode_text, is_utf_16
+from coord.internal.whole_files import read_whole
+from coord.limits import CONFIG_FILE_BYTES_MAX
 from coord.security.certificates import (
     der_sequence,
     format_distinguished_name,
@@ -41,13 +44,12 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
     from cryptography.hazmat.primitives.serialization.pkcs12 import PKCS12Certificate
 
-FILE_BYTES_MAX: Final = 16 << 20
-"""For comparison, a system's complete CA bundle has about 250 KB."""
 JKS: Final = b"\xfe\xed\xfe\xed"
 JCEKS: Final = b"\xce\xce\xce\xce"
 _JAVA_MAGIC: Final = (JKS, JCEKS)
 _BLOCK: Final = re.compile(
-    rb"-----BEGIN (?P<label>[A-Z0-9 ]+)-----(?P<body>[^-]*(?:-(?!----)[^-]*)*)-----END (?P=label)-----"
+    rb"-----BEGIN (?P<label>[A-Z0-9 ]+)-----(?P<body>%b)-----END (?P=label)-----"
+    % repeated("[^-]+|-(?!----)").encode()
 )
 _JOINED: Final = re.compile(rb"-----END [A-Z0-9 ]+-----[ \t]*-----BEGIN ")
 """Matches the result of `cat key.pem certificate.pem` if the first file has no final newline."""
@@ -157,13 +159,9 @@ def revocation_lists_of(store: Store) -> list[bytes]:
 
 def _read(file: Path) -> bytes:
     try:
-        with file.open("rb") as opened:
-            data = opened.read(FILE_BYTES_MAX + 1)
+        return read_whole(file, CONFIG_FILE_BYTES_MAX)
     except OSError as error:
         raise ConfigError(f"{file}: cannot be read: {error.strerror}") from None
-    if len(data) > FILE_BYTES_MAX:
-        raise ConfigError(f"{file}: is too large for a key or certificate file")
-    return data
 
 
 @contextmanager

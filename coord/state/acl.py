@@ -22,6 +22,7 @@ from weakref import WeakValueDictionary
 from zlib import crc32
 
 from coord.errors import ErrorCode
+from coord.internal.patterns import repeated
 from coord.state import feature_levels
 from coord.state.refused import Refused
 from coord.wire.digest_ids import digest_id, hash_credentials
@@ -346,15 +347,14 @@ _KEYWORDS: Final = (
     "CN|C|L|S|ST|O|OU|T|IP|STREET|DC|DNQUALIFIER|DNQ|SURNAME|GIVENNAME|INITIALS|GENERATION|EMAIL|EMAILADDRESS"
     "|UID|SERIALNUMBER"
 )
-_OID: Final = r"(?:OID\.)?(?:[01]\.[0-3]?\d|2\.\d+)(?>(?:\.\d+)*)"
-_HEX: Final = r"#(?>(?:[0-9a-f]{2})+)"
-_PLAIN: Final = r'(?>(?:[^,+<>;"\\]|\\(?:[0-9a-f]{2}|[,=\n+<>#;\\" ]))*)'
-_QUOTED: Final = r'"(?>(?:[^"\\]|\\(?:[0-9a-f]{2}|[,=\n+<>#;\\"]))*)"[ \n]*+'
+_OID: Final = r"(?:OID\.)?(?:[01]\.[0-3]?\d|2\.\d+)" + repeated(r"\.\d+")
+_HEX: Final = "#" + repeated("[0-9a-f]{2}", "+")
+_PLAIN: Final = repeated(r'[^,+<>;"\\]|\\(?:[0-9a-f]{2}|[,=\n+<>#;\\" ])')
+_QUOTED: Final = '"' + repeated(r'[^"\\]|\\(?:[0-9a-f]{2}|[,=\n+<>#;\\"])') + r'"[ \n]*+'
 _SPACE: Final = r"[\0- ]*+"
 _ATTRIBUTE: Final = rf"{_SPACE}(?:{_KEYWORDS}|{_OID}){_SPACE}=[ \n]*+(?:{_HEX}|{_QUOTED}|(?![#\"]){_PLAIN})"
-_DISTINGUISHED_NAME: Final = rf"(?:{_ATTRIBUTE}(?>(?:[,;+]{_ATTRIBUTE})*))?"
-"""The pattern never backtracks, so matching takes linear time. Repeated groups are atomic groups, because a
-possessive repeat of a group matches wrongly before Python 3.11.5 (CPython issue 106052)."""
+_DISTINGUISHED_NAME: Final = f"(?:{_ATTRIBUTE}{repeated('[,;+]' + _ATTRIBUTE)})?"
+"""The pattern never backtracks, so matching takes linear time."""
 
 
 def is_distinguished_name(text: str) -> bool:

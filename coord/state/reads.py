@@ -33,7 +33,7 @@ from coord.state.acl import without_legacy_ids
 from coord.state.machine import Machine
 from coord.state.node import Node
 from coord.state.quotas import usage_data
-from coord.state.refused import Refused, ReplyTooLarge
+from coord.state.refused import LimitExceeded, Refused
 from coord.state.selection import SELECTED_MAX
 from coord.state.steps import READ_STEP, STEP, ReadSteps, run_to_completion
 from coord.state.tree import Tree, pack_names
@@ -333,7 +333,7 @@ def _multi_read(machine: Machine, watches: Watches[Any], caller: Caller, body: b
         if size > MULTI_READ_REPLY_BYTES_MAX or len(results) > MULTI_OPERATIONS_MAX:
             yield cost + size // REPLY_BYTES_PER_COST
             is_long = len(results) > MULTI_OPERATIONS_MAX
-            raise ReplyTooLarge("MULTI_OPERATIONS_MAX" if is_long else "MULTI_READ_REPLY_BYTES_MAX")
+            raise LimitExceeded("MULTI_OPERATIONS_MAX" if is_long else "MULTI_READ_REPLY_BYTES_MAX")
     yield cost
     return encode_multi_reply(results)
 

@@ -18,9 +18,9 @@ class Refused(Exception):
         self.code = code
 
 
-class ReplyTooLarge(Refused):
-    """A read fails because its reply would be too large. `limit` names the constant in `coord.limits`."""
+class LimitExceeded(Refused):
+    """The request or its reply exceeds a limit. `limit` is its name in `coord.limits` or zoo.cfg."""
 
-    def __init__(self, limit: str) -> None:
-        super().__init__(ErrorCode.BAD_ARGUMENTS)
+    def __init__(self, limit: str, code: ErrorCode = ErrorCode.BAD_ARGUMENTS) -> None:
+        super().__init__(code)
         self.limit = limit

@@ -16,6 +16,7 @@ import trio
 
 from coord import Watch
 from coord.internal.system import files
+from coord.internal.whole_files import FileTooLarge, read_to_end
 from coord.tools.results import Result
 from coord.wire.records import QuickDataclass
 
@@ -84,17 +85,14 @@ def read_file(name: str) -> bytes:
     This bypasses Python's buffer for standard input. After Ctrl-C, the abandoned thread would otherwise still
     hold the buffer's lock when the interpreter exits.
     """
-    content = bytearray()
     descriptor = open_file(name)
     try:
-        while chunk := os.read(descriptor, 65536):
-            content += chunk
-            if len(content) > CONTENT_BYTES_MAX:
-                raise InputUnreadable(
-                    f"{name}: the data is larger than any server accepts ({CONTENT_BYTES_MAX} bytes)"
-                )
+        return read_to_end(descriptor, CONTENT_BYTES_MAX)
+    except FileTooLarge:
+        raise InputUnreadable(
+            f"{name}: the data is larger than any server accepts ({CONTENT_BYTES_MAX} bytes)"
+        ) from None
     except OSError as error:
         raise InputUnreadable(f"{name}: {error.strerror}") from None
     finally:
         os.close(descriptor)
-    return bytes(content)

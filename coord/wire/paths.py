@@ -11,11 +11,13 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from coord.internal.patterns import repeated
+
 ROOT: Final = "/"
 
 _CHARACTERS: Final = "\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff"
 _FORBIDDEN: Final = f"[{_CHARACTERS}]"  # compiled lazily, because that takes 4 ms
-_PATH: Final = re.compile(f"/|(?:/(?!\\.\\.?(?:/|\\Z))[^/{_CHARACTERS}]+)+")
+_PATH: Final = re.compile("/|" + repeated(rf"/(?!\.\.?(?:/|\Z))[^/{_CHARACTERS}]+", "+"))
 
 
 def is_valid(path: str) -> bool:

@@ -13,6 +13,8 @@ from coord import Client
 from coord.cli.job import ExitWith
 from coord.cli.topics.commands import FAILED
 from coord.cli.topics.results import id_list, replication_factors
+from coord.internal.whole_files import read_whole
+from coord.limits import INVENTORY_BYTES_MAX
 from coord.recipes import RecoveryPlan, TopicPartition, Topics, WrongCluster
 from coord.recipes.kafka.reports import topics_command
 from coord.tools.command_io import Output
@@ -30,7 +32,7 @@ _UNCLEAN_ELECTIONS: Final = (
 
 def read_inventory(name: str) -> bytes:
     try:
-        return Path(name).read_bytes()
+        return read_whole(Path(name), INVENTORY_BYTES_MAX)
     except OSError as error:
         raise click.UsageError(f"cannot read the inventory {name}: {error.strerror}") from None
 

@@ -14,6 +14,7 @@ from math import inf
 from struct import Struct
 from typing import Any, ClassVar, Final, NamedTuple, Self
 
+from coord.client.protocol.limit_errors import explain_limits
 from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver
 from coord.errors import CoordError, ErrorCode, NoNode, Unimplemented, error_of
 from coord.wire.frames import pack_frame
@@ -152,7 +153,10 @@ def _reply_error(call: Call, code: int) -> CoordError:
         missing = "the client's chroot" if parent == "/" else f"its parent {parent}"
         why = f"{missing} does not exist: create it first, or pass make_parents=True"
         return NoNode(why, path=call.path, operation=call.operation)
-    return operation_error(call.op, code, path=call.path, operation=call.operation)
+    error = operation_error(call.op, code, path=call.path, operation=call.operation)
+    if why := explain_limits(call.op, call.body, code):
+        return type(error)(why, path=call.path, operation=call.operation)
+    return error
 
 
 def operation_error(op: int, code: int, *, path: str, operation: str) -> CoordError:

@@ -15,7 +15,7 @@ from coord.replica.clients.cache_resumption import has_position, may_need_long_s
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.clients.watch_events import NO_ZXID, pack_event
 from coord.state.reads import LONG_READS, Caller, set_watches
-from coord.state.refused import Refused, ReplyTooLarge
+from coord.state.refused import LimitExceeded, Refused
 from coord.state.steps import ReadSteps
 from coord.wire.records import Op, SetWatches2Request
 
@@ -91,7 +91,7 @@ class LongRead:
             self.reply = end.value
         except Refused as refused:
             self.err = refused.code
-            self.exceeded_limit = refused.limit if isinstance(refused, ReplyTooLarge) else ""
+            self.exceeded_limit = refused.limit if isinstance(refused, LimitExceeded) else ""
         except ProtocolError:
             self.err = ErrorCode.MARSHALLING_ERROR
         else:

@@ -29,7 +29,7 @@ from coord.limits import (
 )
 from coord.state.quotas import LIMITS
 from coord.state.reads import node_in
-from coord.state.refused import Refused
+from coord.state.refused import LimitExceeded, Refused
 from coord.state.tree import Tree
 from coord.wire.fast_server import end_of_acl
 from coord.wire.jute import INT, Reader, pack_int
@@ -91,7 +91,7 @@ def check_write_limits(op: int, body: bytes, identities: Identities, *, no_ephem
     """Return the number of entries in the request's ACLs, with equal ACLs counted once. Raises `Refused` if
     the request exceeds a limit, or creates an ephemeral znode although `no_ephemerals` is set."""
     if op == Op.RECONFIG and body.count(b"=") > RECONFIG_LINES_MAX:
-        raise Refused(ErrorCode.BAD_ARGUMENTS)
+        raise LimitExceeded("RECONFIG_LINES_MAX")
     scanner = _RequestScanner(body, len(identities), no_ephemerals)
     scanner.scan_request(op)
     return scanner.acl_entries
@@ -169,7 +169,7 @@ class _RequestScanner:
         while not self._body[position + 4]:
             count += 1
             if count > MULTI_OPERATIONS_MAX:
-                raise Refused(ErrorCode.BAD_ARGUMENTS)
+                raise LimitExceeded("MULTI_OPERATIONS_MAX")
             (op,) = _unpack_int(self._body, position)
             position = self.scan_operation(op, position + _HEADER_BYTES)
 
@@ -178,15 +178,15 @@ class _RequestScanner:
         if self._body.endswith(_QUOTA, start, end):
             self._quotas += 1
             if self._quotas > QUOTAS_PER_REQUEST_MAX:
-                raise Refused(ErrorCode.BAD_ARGUMENTS)
+                raise LimitExceeded("QUOTAS_PER_REQUEST_MAX")
         if op in _CREATES:
             if end - start - 4 > PATH_BYTES_MAX:
-                raise Refused(ErrorCode.BAD_ARGUMENTS)
+                raise LimitExceeded("PATH_BYTES_MAX")
             end = self.scan_acl(self.end_of(end))
             if _unpack_int(self._body, end)[0] in _EPHEMERAL:
                 self.has_ephemerals = True
                 if self._no_ephemerals:
-                    raise Refused(ErrorCode.QUOTA_EXCEEDED)
+                    raise LimitExceeded("EPHEMERALS_PER_SESSION_MAX", ErrorCode.QUOTA_EXCEEDED)
         elif op == Op.SET_DATA:
             end = self.end_of(end)
         return end + _TAIL_BYTES[op]
@@ -196,7 +196,7 @@ class _RequestScanner:
             return start + len(OPEN_ACL)
         (count,) = _unpack_int(self._body, start)
         if count > ACL_ENTRIES_MAX:
-            raise Refused(ErrorCode.INVALID_ACL)
+            raise LimitExceeded("ACL_ENTRIES_MAX", ErrorCode.INVALID_ACL)
         end = end_of_acl(self._body, start)
         self.acl_spans.append((start, end))
         acl = self._body[start:end]
@@ -204,7 +204,7 @@ class _RequestScanner:
             self._acls.add(acl)
             self.acl_entries += max(count, 0) * (self._identities if b"auth" in acl else 1)
             if self.acl_entries > ACL_ENTRIES_MAX:
-                raise Refused(ErrorCode.INVALID_ACL)
+                raise LimitExceeded("ACL_ENTRIES_MAX", ErrorCode.INVALID_ACL)
         return end
 
     def end_of(self, start: int) -> int:

@@ -80,6 +80,18 @@ def test_bash_completes_paths(terminal: Open, server: ThreadedServer, closed_add
     assert "/brothere" in bash.text
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("flag", "quote"), [("-s", ""), ("-u", ""), ("-s", "'")])
+def test_bash_completes_a_name_with_an_at_sign(terminal: Open, flag: str, quote: str) -> None:
+    start = f'shopt {flag} hostcomplete; eval "$(coord completion bash)"'
+    bash = terminal("bash", ["--norc", "--noprofile", "-i"], start)
+    with ThreadedServer() as server:
+        server.do(lambda zk: zk.create("/user@alpha", b""))
+        bash.type(f"coord --server {server.address} get {quote}/user@a{TAB}")
+        bash.wait_for("@alpha")
+    assert f"get {quote}/user@alpha" in bash.text
+
+
 @pytest.mark.nightly
 def test_zsh_completes_paths(terminal: Open, server: ThreadedServer) -> None:
     start = 'PS1="> "; autoload -U compinit; compinit -u; eval "$(coord completion zsh)"'

@@ -1,0 +1,40 @@
+"""Names the limits for which a server may have rejected a request. Sans-I/O.
+
+A reply has only an error code. The client does not enforce these limits, because ZooKeeper lacks them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from coord import limits
+from coord.errors import ErrorCode, InvalidACL
+from coord.wire.records import Op
+
+_LIMITED_PATH_OPS: Final = (Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.ADD_WATCH)
+
+
+def explain_limits(op: int, body: bytes, code: int) -> str:
+    """Return the explanation of the error `code` for a whole request, or "" if no limit applies."""
+    if code == ErrorCode.INVALID_ACL:
+        return f"{InvalidACL.explanation}; a request is also limited to {limits.ACL_ENTRIES_MAX} ACL entries"
+    if code != ErrorCode.BAD_ARGUMENTS:
+        return ""
+    if op == Op.MULTI_READ:
+        return (
+            f"the reply would exceed the server's limit of {limits.MULTI_READ_REPLY_BYTES_MAX >> 20} MiB or "
+            f"{limits.MULTI_OPERATIONS_MAX} results: read fewer znodes at a time"
+        )
+    if op == Op.MULTI:
+        return (
+            f"the server rejected the transaction: keep it within the limits of {limits.PATH_BYTES_MAX} "
+            f"bytes per path, {limits.MULTI_OPERATIONS_MAX} operations and "
+            f"{limits.QUOTAS_PER_REQUEST_MAX} quotas"
+        )
+    path_bytes = int.from_bytes(body[:4], "big")
+    if op in _LIMITED_PATH_OPS and path_bytes > limits.PATH_BYTES_MAX:
+        return (
+            f"the full path has {path_bytes} bytes, but the server's limit is {limits.PATH_BYTES_MAX} bytes: "
+            "use a shorter path"
+        )
+    return ""

@@ -30,11 +30,11 @@ from coord import Client, TlsSettings
 from coord.console import subtrees, writes
 from coord.console.arguments import read_json_body
 from coord.console.clients import ClientPool, Credentials, Logins
+from coord.console.cluster_search import ClusterSearch
 from coord.console.endpoints import Console, ReadHandler, json_endpoint
 from coord.console.live import LiveUpdates
 from coord.console.members import MemberMonitor
 from coord.console.recipe_views import (
-    find_clusters,
     find_locks,
     find_timetables,
     read_cluster,
@@ -184,7 +184,7 @@ def _read_routes(console: Console) -> list[Route]:
         read_route("/api/lock", read_lock),
         Route("/api/timetables", console.stream_endpoint(find_timetables)),
         read_route("/api/timetable", read_timetable),
-        read_route("/api/clusters", find_clusters),
+        read_route("/api/clusters", ClusterSearch().find),
         read_route("/api/cluster", read_cluster),
     ]
 

@@ -139,10 +139,10 @@ class Logins:
         self._now = now
         self._by_token: OrderedDict[str, tuple[Login, float]] = OrderedDict()
 
-    def begin(self, user: str, password: str) -> str:
-        """Create a login and return its token."""
+    def begin(self, login: Login) -> str:
+        """Store a login and return its token."""
         token = secrets.token_urlsafe(32)
-        self._by_token[token] = Login(user, (("digest", f"{user}:{password}"),)), self._now()
+        self._by_token[token] = login, self._now()
         while len(self._by_token) > LOGINS_MAX:
             self._by_token.popitem(last=False)
         return token

@@ -25,8 +25,8 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from coord import Client
-from coord.console.arguments import get_str, invalid_argument, read_json_body
+from coord import AuthFailed, Client, CoordError
+from coord.console.arguments import get_choice, get_str, invalid_argument, read_json_body
 from coord.console.clients import ClientPool, Credentials, Login, Logins
 from coord.console.errors import UNREACHABLE_MESSAGE, ApiError, to_api_error
 from coord.console.members import MemberMonitor
@@ -34,6 +34,7 @@ from coord.console.streaming import Emit, Progress, StreamedResponse, reporting_
 
 REQUEST_TIMEOUT_SECONDS: Final = 10.0
 WRITE_TIMEOUT_MESSAGE: Final = "the request timed out; check whether the change was applied before you retry"
+LOGIN_SCHEMES: Final = ("digest", "sasl")
 NO_STORE: Final = {"cache-control": "no-store"}
 
 ReadHandler = Callable[[Client, QueryParams], Awaitable[dict[str, Any]]]
@@ -87,29 +88,47 @@ class Console:
             "writable": self.writable,
             "user": login.user if login else None,
             "has_archive": bool(self.archives),
+            "login_scheme": "sasl" if "sasl" in dict(self._auth) else "digest",
         }
         return JSONResponse(info, headers=NO_STORE)
 
     async def login(self, request: Request) -> Response:
-        """Log a user in, and set the login's token as a cookie. The password cannot be checked, because
+        """Log a user in, and set the login's token as a cookie. Only a SASL password is checked, because
         ZooKeeper treats a wrong digest password as a different identity."""
         try:
             fields = await read_json_body(request)
             user, password = get_str(fields, "user"), get_str(fields, "password")
             if not user or ":" in user:
                 raise invalid_argument("user", "a name without a colon")
+            fields.setdefault("scheme", "digest")
+            scheme = get_choice(fields, "scheme", LOGIN_SCHEMES)
+            credentials = ((scheme, f"{user}:{password}"),)
+            if scheme == "sasl":
+                await self._check_sasl_password(credentials)
         except ApiError as api_error:
             return api_error.response()
         response = JSONResponse({"user": user})
         response.set_cookie(
             cookie_name(request),
-            self.logins.begin(user, password),
+            self.logins.begin(Login(user, credentials)),
             path=f"{request.scope.get('root_path', '')}/",
             httponly=True,
             samesite="strict",
             secure=request.url.scheme == "https",
         )
         return response
+
+    async def _check_sasl_password(self, credentials: Credentials) -> None:
+        """Raise `ApiError` unless a server accepts the credentials."""
+        try:
+            with trio.fail_after(REQUEST_TIMEOUT_SECONDS):
+                async with self.clients.use(credentials):
+                    pass
+        except AuthFailed:
+            message = "the server refused the login; check the user, the password and the scheme"
+            raise ApiError(401, "auth_failed", message) from None
+        except (CoordError, trio.TooSlowError) as error:
+            raise to_api_error(error) or error from None
 
     async def logout(self, request: Request) -> dict[str, Any]:
         self.logins.end(request.cookies.get(cookie_name(request), ""))

@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from coord import Client, CoordError
+from coord import Client, CoordError, NoAuth
 from coord.console.arguments import get_str
 from coord.console.errors import ApiError
 from coord.console.streaming import Emit
+from coord.tools.hidden_paths import paths_json
 from coord.tools.subtrees.search_walk import SearchWalk
 from coord.tools.subtrees.walk import read_data
 
@@ -33,7 +34,7 @@ async def search(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
     The search covers the subtree at `below`, and includes znode data if `data` is "1". `texts` has an excerpt
     for each znode that matched by its data. The last line has ``"end"``, which is "all", or "many" if there
     may be more matches. Case is ignored. A term with a slash is matched against the whole path, and any other
-    term against the name.
+    term against the name. The last line also names any unreadable znodes in `hidden`.
     """
     term = get_str(query, "text").strip().casefold()
     if not term:
@@ -41,6 +42,8 @@ async def search(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
     with_data = get_str(query, "data", "") == "1"
     walk = SearchWalk(zk, get_str(query, "below", "/"))
     count = 0
+    end = "all"
+    hidden_data: list[str] = []
     while not walk.is_done:
         listed = await walk.next_batch()
         paths = [f"{path.rstrip('/')}/{name}" for path, names in listed for name in names]
@@ -48,28 +51,32 @@ async def search(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
         excerpts: dict[str, str] = {}
         if with_data:
             by_name = set(matches)
-            excerpts = await _search_data(zk, [path for path in paths if path not in by_name], term)
+            excerpts = await _search_data(
+                zk, [path for path in paths if path not in by_name], term, hidden_data
+            )
         matches = [*matches, *excerpts][: MATCHES_MAX - count]
         count += len(matches)
         await emit({"found": matches, "texts": excerpts, "seen": walk.seen})
         if count == MATCHES_MAX or walk.seen > SEEN_MAX:
-            await emit({"found": [], "seen": walk.seen, "end": "many"})
-            return
-    await emit({"found": [], "seen": walk.seen, "end": "all"})
+            end = "many"
+            break
+    hidden = paths_json("hidden", [*walk.hidden, *hidden_data])
+    await emit({"found": [], "seen": walk.seen, "end": end, **hidden})
 
 
 def _searched_text(path: str, term: str) -> str:
     return (path if "/" in term else path.rpartition("/")[2]).casefold()
 
 
-async def _search_data(zk: Client, paths: list[str], term: str) -> dict[str, str]:
+async def _search_data(zk: Client, paths: list[str], term: str, hidden: list[str]) -> dict[str, str]:
+    """Return an excerpt for each match, and add the unreadable paths to `hidden`."""
     excerpts: dict[str, str] = {}
     start, count = 0, DATA_BATCH_MIN
     while batch := paths[start : start + count]:
         start += count
-        contents = [
-            b"" if isinstance(reply, CoordError) else reply[0] for reply in await read_data(zk, batch)
-        ]
+        replies = await read_data(zk, batch)
+        hidden += [path for path, reply in zip(batch, replies, strict=True) if isinstance(reply, NoAuth)]
+        contents = [b"" if isinstance(reply, CoordError) else reply[0] for reply in replies]
         for path, data in zip(batch, contents, strict=True):
             text = data.decode("utf-8", "replace")
             offset = text.casefold().find(term)

@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from coord import Client, States, Watch
 from coord.tools.command_io import Output
-from coord.tools.formats import printable
+from coord.tools.hidden_paths import hidden_warning
 from coord.tools.lock_search import LockSearch, read_lock_status
 from coord.tools.lock_status import LockStatus
 from coord.tools.results import Note
@@ -23,7 +23,6 @@ NO_HOLDER = 1
 """The exit code if the lock has no holder, or the election has no leader."""
 SMALL_SUBTREE = 1000
 """A search of up to this many znodes shows no progress bar."""
-HIDDEN_PATHS_SHOWN = 3
 
 
 async def locks(zk: Client, out: Output, path: str, *, watch: bool = False) -> int:
@@ -43,14 +42,8 @@ async def locks(zk: Client, out: Output, path: str, *, watch: bool = False) -> i
                 reported = search.seen
     below.sort(key=lambda lock: lock.path)
     if hidden := search.hidden:
-        out(Note(_hidden_warning(hidden)))
+        out(Note(hidden_warning("locks", hidden)))
     return _print(out, replace(status, below=tuple(below), hidden=tuple(hidden)))
-
-
-def _hidden_warning(hidden: list[str]) -> str:
-    shown = ", ".join(map(printable, hidden[:HIDDEN_PATHS_SHOWN]))
-    more = f" and {len(hidden) - HIDDEN_PATHS_SHOWN} more" if len(hidden) > HIDDEN_PATHS_SHOWN else ""
-    return f"warning: ACLs hide any locks at or below {shown}{more}; use credentials that may read them"
 
 
 async def leader(zk: Client, out: Output, path: str, *, watch: bool = False) -> int:

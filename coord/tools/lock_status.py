@@ -199,6 +199,8 @@ class LockStatus:
     """The command that shows the `Queue` to which `path` belongs, or ""."""
     labels_time: bool = False
     """Whether the text says that the contenders' times are those of their requests."""
+    parents: tuple[str, ...] = ()
+    """The znodes below which holders and waiters appear. They need not exist."""
 
     def for_terminal(self) -> LockStatus:
         below = self.below and tuple(lock.for_terminal() for lock in self.below)

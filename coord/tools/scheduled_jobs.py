@@ -3,7 +3,7 @@
 The recipes `Timetable` (a scheduler) and `Once` (deduplication of runs) and the plugins for Celery and
 APScheduler each store jobs in znodes of their own format. This module recognizes the format, as
 docs/design/jobs.md ("Listing jobs") describes, and converts each job to a `StoredJob`. It needs neither
-Celery nor APScheduler. It skips znodes that are not jobs, or that the client may not read.
+Celery nor APScheduler. It skips znodes that are not jobs, and reports those that the client may not read.
 
 A *turn* is one occurrence of a `Once` job. An *entry* is one periodic task of Celery's scheduler, beat.
 """
@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
-from coord import Client, GetChildren, GetData, NoNode, Stat
+from coord import Client, GetChildren, GetData, NoAuth, NoNode, Stat
 from coord.client.compound_operations import read_many
 from coord.internal.beat_record import BeatRecord
 from coord.internal.formatting import local_time
@@ -31,7 +31,11 @@ from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.once.layout import TURNS, JobSummary, record_path
 from coord.recipes.timetables.layout import STATE, JobState
 from coord.recipes.timetables.planning import is_run_by_coord_once
+from coord.recipes.timetables.timetable import _status
 from coord.tools.command_io import Output
+from coord.tools.hidden_paths import hidden_warning, topmost
+from coord.tools.results import Note
+from coord.wire.paths import parent_of
 
 TIMETABLE: Final = "Timetable"
 """The kind of a timetable's jobs, and of the jobs of `coord once`, which use the same znodes."""
@@ -64,22 +68,57 @@ class StoredJob(NamedTuple):
     """The runs that were read together with the status, newest first."""
 
 
-async def jobs_below(zk: Client, path: str) -> list[StoredJob]:
+class JobReader:
+    """Reads znodes in batches. An unreadable znode is treated as missing, and is added to `hidden`."""
+
+    def __init__(self, zk: Client) -> None:
+        self.zk = zk
+        self.hidden: set[str] = set()
+
+    async def data(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
+        results = await self._read(GetData, paths)
+        return [result if isinstance(result, tuple) else None for result in results]
+
+    async def children(self, paths: Sequence[str]) -> list[list[str]]:
+        results = await self._read(GetChildren, paths)
+        return [sorted(result) if isinstance(result, list) else [] for result in results]
+
+    async def _read(self, operation: type[GetData | GetChildren], paths: Sequence[str]) -> Sequence[object]:
+        results = await read_many(self.zk, [operation(path) for path in paths])
+        for path, result in zip(paths, results, strict=True):
+            if isinstance(result, NoAuth):
+                self.hidden.add(path)
+        return results
+
+
+async def jobs_below(reader: JobReader, path: str) -> list[StoredJob]:
     """Return the jobs whose znodes are children of `path`, or the entries of the Celery app at `path`."""
     prefix = path.rstrip("/")
-    timetable = await Timetable(zk, path).jobs()
-    names, entries = await _children(zk, [path, f"{prefix}/{ENTRIES}"])
+    names, entries = await reader.children([path, f"{prefix}/{ENTRIES}"])
     entries = [f"{prefix}/{ENTRIES}/{name}" for name in entries]
-    if not any(node and _beat_record(node[0]) for node in await _data(zk, entries[:SAMPLE_SIZE])):
+    if not any(node and _beat_record(node[0]) for node in await reader.data(entries[:SAMPLE_SIZE])):
         entries = []  # not a Celery app: a queue also has a child with this name
-    others = await read_jobs(zk, [*(f"{prefix}/{name}" for name in names), *entries])
-    return [*(StoredJob(TIMETABLE, f"{prefix}/{job.name}", job) for job in timetable), *others]
+    others = await read_jobs(reader, [*(f"{prefix}/{name}" for name in names), *entries])
+    return [*await _timetable_jobs(reader, prefix, names), *others]
 
 
-async def paths_of_coord_once(zk: Client, stored: Sequence[StoredJob]) -> set[str]:
+async def _timetable_jobs(reader: JobReader, prefix: str, names: Sequence[str]) -> list[StoredJob]:
+    """Like `Timetable.jobs`, but one unreadable job does not conceal the others."""
+    nodes = await reader.data([f"{prefix}/{name}/{STATE}" for name in names])
+    now_ms = round(time.time() * 1000)
+    found = []
+    for name, node in zip(names, nodes, strict=True):
+        path = f"{prefix}/{name}"
+        with suppress(ValueError):  # The znode belongs to another program.
+            if node is not None and (state := JobState.decode(node[0], path)).schedules:
+                found.append(StoredJob(TIMETABLE, path, _status(name, state, now_ms)))
+    return found
+
+
+async def paths_of_coord_once(reader: JobReader, stored: Sequence[StoredJob]) -> set[str]:
     """Return the paths of the jobs that `coord once` runs, and that therefore cannot be started by hand."""
     paths = [job.path for job in stored if job.kind == TIMETABLE]
-    nodes = await _data(zk, [f"{path}/{STATE}" for path in paths])
+    nodes = await reader.data([f"{path}/{STATE}" for path in paths])
     found = set()
     for path, node in zip(paths, nodes, strict=True):
         with suppress(ValueError):  # The record has been replaced since it was listed.
@@ -88,23 +127,23 @@ async def paths_of_coord_once(zk: Client, stored: Sequence[StoredJob]) -> set[st
     return found
 
 
-async def job_at(zk: Client, path: str) -> StoredJob | None:
+async def job_at(reader: JobReader, path: str) -> StoredJob | None:
     """Return the job at `path`, except a timetable's. A Celery entry's path may omit ``entries``."""
     parent, _, name = path.rstrip("/").rpartition("/")
     if not name:
         return None
     own, entry = (
-        await read_jobs(zk, [f"{parent}/{name}"]),
-        await read_jobs(zk, [f"{parent}/{ENTRIES}/{name}"]),
+        await read_jobs(reader, [f"{parent}/{name}"]),
+        await read_jobs(reader, [f"{parent}/{ENTRIES}/{name}"]),
     )
     return next(iter([*own, *(job for job in entry if job.kind == CELERY)]), None)
 
 
-async def read_jobs(zk: Client, paths: Sequence[str]) -> list[StoredJob]:
+async def read_jobs(reader: JobReader, paths: Sequence[str]) -> list[StoredJob]:
     """Return the jobs of `Once`, Celery and APScheduler among `paths`."""
-    nodes = await _data(zk, paths)
-    histories = await _data(zk, [_history_path(*pair) for pair in zip(paths, nodes, strict=True)])
-    queues = await _children(zk, [f"{path}/lock" for path in paths])
+    nodes = await reader.data(paths)
+    histories = await reader.data([_history_path(*pair) for pair in zip(paths, nodes, strict=True)])
+    queues = await reader.children([f"{path}/lock" for path in paths])
     jobs = []
     for path, node, history, queue in zip(paths, nodes, histories, queues, strict=True):
         if node is None:
@@ -118,29 +157,29 @@ async def read_jobs(zk: Client, paths: Sequence[str]) -> list[StoredJob]:
             jobs.append(_job(APSCHEDULER, path, unquote(name), runs, schedules))
         # A `Once` job has a summary after its first turn. Before that, only its lock identifies it.
         elif summary is not None or (not node[0] and any(map(_TURN_LOCK.match, queue))):
-            runs = [*await _running_turns(zk, path, queue), *_last_turn(summary, node[1])]
+            runs = [*await _running_turns(reader, path, queue), *_last_turn(summary, node[1])]
             jobs.append(_job(ONCE, path, name, runs, ()))
     return jobs
 
 
-async def runs_of(zk: Client, job: StoredJob) -> Sequence[StoredRun]:
+async def runs_of(reader: JobReader, job: StoredJob) -> Sequence[StoredRun]:
     """Return all recorded runs of a job from `read_jobs`, newest first."""
     if job.kind != ONCE:
         return job.runs
-    (node,), (buckets,) = await _data(zk, [job.path]), await _children(zk, [f"{job.path}/{TURNS}"])
+    (node,), (buckets,) = await reader.data([job.path]), await reader.children([f"{job.path}/{TURNS}"])
     summary = _summary(node[0]) if node else None
     earlier = summary.names[-2::-1] if summary else ()  # `job.runs` already has the latest turn
     completed: dict[str, int] = {}
     for bucket in buckets:  # each holds the turn records that expire in the same hour
-        records = await _data(zk, [f"{job.path}/{TURNS}/{bucket}/{record_path(name)}" for name in earlier])
+        records = await reader.data([f"{job.path}/{TURNS}/{bucket}/{record_path(name)}" for name in earlier])
         completed |= {name: turn[1].mtime for name, turn in zip(earlier, records, strict=True) if turn}
     return [*job.runs, *(_run(DONE, completed.get(name, 0), turn=name) for name in earlier)]
 
 
-async def parents_of_jobs(zk: Client, paths: Sequence[str]) -> list[str]:
+async def parents_of_jobs(reader: JobReader, paths: Sequence[str]) -> list[str]:
     """For each of `paths` whose data is a job record, return the path at which `jobs_below` finds the job."""
     parents = []
-    for path, node in zip(paths, await _data(zk, paths), strict=True):
+    for path, node in zip(paths, await reader.data(paths), strict=True):
         parent = path.rpartition("/")[0]
         if node and _beat_record(node[0]):
             parents.append(parent.removesuffix(f"/{ENTRIES}") or "/")
@@ -218,25 +257,12 @@ def _last_turn(summary: JobSummary | None, stat: Stat) -> list[StoredRun]:
     return [] if summary is None else [_run(DONE, stat.mtime, turn="".join(summary.names[-1:]))]
 
 
-async def _running_turns(zk: Client, path: str, queue: Sequence[str]) -> list[StoredRun]:
+async def _running_turns(reader: JobReader, path: str, queue: Sequence[str]) -> list[StoredRun]:
     """Return a run for each current holder of the job's lock, whose children are `queue`."""
-    holders = await _data(
-        zk, [f"{path}/lock/{contender.name}" for contender in at_front(parse_contenders(queue))]
+    holders = await reader.data(
+        [f"{path}/lock/{contender.name}" for contender in at_front(parse_contenders(queue))]
     )
     return [_run(RUNNING, stat.ctime, data.decode(errors="replace")) for data, stat in filter(None, holders)]
-
-
-# -- reading --------------------------------------------------------------------------------------------
-
-
-async def _data(zk: Client, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
-    results = await read_many(zk, [GetData(path) for path in paths])
-    return [result if isinstance(result, tuple) else None for result in results]
-
-
-async def _children(zk: Client, paths: Sequence[str]) -> list[list[str]]:
-    results = await read_many(zk, [GetChildren(path) for path in paths])
-    return [sorted(result) if isinstance(result, list) else [] for result in results]
 
 
 # -- the command ----------------------------------------------------------------------------------------
@@ -250,26 +276,40 @@ JOB_COMMANDS = ("start", "pause", "resume", "skip", "remove")
 
 
 async def jobs(zk: Client, out: Output, path: str) -> int:
-    """Print the jobs below `path` or, if it is a job itself, its runs."""
-    stored, now_ms = await jobs_below(zk, path), round(time.time() * 1000)
+    """Print the jobs below `path` or, if it is a job itself, its runs. Raises `NoAuth`, after printing the
+    other jobs, if the state of a timetable's job may not be read."""
+    reader = JobReader(zk)
+    stored = await jobs_below(reader, path)
+    if path in reader.hidden:
+        raise NoAuth(path=path, operation="jobs")
+    now_ms = round(time.time() * 1000)
     has_timetable = any(job.kind == TIMETABLE for job in stored)
-    runs = None if has_timetable else await _runs_at(zk, path)
+    runs = None if has_timetable else await _runs_at(reader, path)
     lines: Sequence[JobLine | RunLine] = runs or [JobLine(job, now_ms) for job in stored]
     for line in lines:
         out(line)
+    if reader.hidden:
+        out(Note(hidden_warning("jobs", topmost(reader.hidden))))
+    if states := [
+        hidden for hidden in reader.hidden if parent_of(hidden) != path and hidden.endswith(f"/{STATE}")
+    ]:
+        raise NoAuth(path=min(states), operation="jobs")
     if not lines and runs is None:
-        raise NoNode(path=path, operation="jobs")
+        if await zk.exists(path) is None:
+            raise NoNode(path=path, operation="jobs")
+        message = "the znode exists, but no job was found there; pass the path of a job or of its parent"
+        raise NoNode(message, path=path, operation="jobs")
     return 0 if lines else NO_JOBS
 
 
-async def _runs_at(zk: Client, path: str) -> list[RunLine] | None:
+async def _runs_at(reader: JobReader, path: str) -> list[RunLine] | None:
     """Return the runs of the job at `path`, or None if there is no job."""
     parent, _, name = path.rstrip("/").rpartition("/")
     try:
-        history = await Timetable(zk, parent or "/").history(name) if name else []
+        history = await Timetable(reader.zk, parent or "/").history(name) if name else []
     except NoNode:
-        job = await job_at(zk, path)
-        return None if job is None else [RunLine(run) for run in await runs_of(zk, job)]
+        job = await job_at(reader, path)
+        return None if job is None else [RunLine(run) for run in await runs_of(reader, job)]
     return [RunLine(StoredRun(run)) for run in history]
 
 
@@ -279,7 +319,7 @@ async def control_job(zk: Client, path: str, command: str) -> None:
     try:
         await getattr(Timetable(zk, parent or "/"), command)(name)
     except NoNode:
-        if (job := await job_at(zk, path)) is None:
+        if (job := await job_at(JobReader(zk), path)) is None:
             raise
         explanation = f"expected a job of Timetable or `coord once`, but this job belongs to {job.kind}"
         raise NoNode(f"{explanation}; control it in its program", path=path, operation=command) from None

@@ -101,7 +101,7 @@ def brokers(chroot: str) -> Job:
 
     Also names the partitions that are under-replicated, below their leader's min_in_sync, moving or without a
     leader; `coord topics describe` has the details. The exit code is 1 if there is no controller, or if a
-    partition has no leader.
+    partition has no leader. On a terminal, an unregistered broker that has replicas is listed as down.
     """
     return with_client(list_brokers, chroot)
 

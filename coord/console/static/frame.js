@@ -1,10 +1,10 @@
 // The header bar, with the connection state, the user and the global keyboard shortcuts.
 
-import { read } from "./api.js";
 import { element } from "./dom.js";
 import { handleKeys, openHelp } from "./help.js";
 import { live } from "./live.js";
-import { openLogin } from "./login.js";
+import { openLogin, setDefaultScheme } from "./login.js";
+import { keepRecentOf } from "./recent.js";
 import { openSearch } from "./search.js";
 
 /** Shows the connection state. `info` is the response of /api/console. */
@@ -40,13 +40,9 @@ export function showOutages() {
     });
 }
 
-/** Shows the Kafka tab if the ensemble holds a Kafka cluster. */
-export async function showKafka() {
-    const { clusters } = await read("clusters");
-    document.querySelector('[data-view="kafka"]').hidden = clusters.length === 0;
-}
-
-export function showTools({ user }) {
+export function showTools({ user, login_scheme }) {
+    setDefaultScheme(login_scheme);
+    keepRecentOf(user);
     // A restart of the console ends all logins. Reload then, because the page shows the previous user's data.
     live.addEventListener("user", ({ detail: [currentUser] }) => currentUser !== user && location.reload());
     const login = document.getElementById("user-button");

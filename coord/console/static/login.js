@@ -3,6 +3,18 @@
 import { send } from "./api.js";
 import { openDialog, field } from "./dialog.js";
 import { element } from "./dom.js";
+import { forgetRecent } from "./recent.js";
+
+const HINTS = {
+    digest: "A wrong password is not rejected. It only leaves you without access to this user's znodes.",
+    sasl: "The server checks the password when you log in.",
+};
+let defaultScheme = "digest";
+
+/** Sets the scheme that the dialog preselects. */
+export function setDefaultScheme(scheme) {
+    defaultScheme = scheme;
+}
 
 /** Opens the login or logout dialog. `user` is the name of the logged-in user, or null. */
 export function openLogin(user) {
@@ -20,19 +32,25 @@ export function openLogin(user) {
         spellcheck: "false",
     });
     const password = element("input", { type: "password", autocomplete: "current-password" });
-    const hint =
-        "A wrong password is not rejected. It only leaves you without access to this user's znodes.";
+    const hint = element("p", { class: "soft" }, HINTS[defaultScheme]);
+    const scheme = element(
+        "select",
+        { onchange: () => (hint.textContent = HINTS[scheme.value]) },
+        Object.keys(HINTS).map((value) => element("option", { value, selected: value === defaultScheme }, value)),
+    );
     openDialog(
         "Log in as a ZooKeeper user",
-        [field("User", name), field("Password", password), element("p", { class: "soft" }, hint)],
+        [field("User", name), field("Password", password), field("Scheme", scheme), hint],
         {
             text: "Log in",
-            run: () => send("POST", "login", { user: name.value, password: password.value }).then(reloadPage),
+            run: () =>
+                send("POST", "login", { user: name.value, password: password.value, scheme: scheme.value }).then(reloadPage),
         },
     );
 }
 
 /** Any part of the page may look different for another user. */
 function reloadPage() {
+    forgetRecent();
     location.reload();
 }

@@ -3,14 +3,13 @@
 import { goTo, linkTo, currentRoute } from "./routes.js";
 import { read } from "./api.js";
 import { resetFocus, keepFocus } from "./focus.js";
-import { showConnection, showKafka, showOutages, showTools } from "./frame.js";
+import { showConnection, showOutages, showTools } from "./frame.js";
 import { drawIcons } from "./icons.js";
 import { live } from "./live.js";
 import { JobsPage } from "./pages/jobs.js";
 import { KafkaPage } from "./pages/kafka.js";
 import { LocksPage } from "./pages/locks.js";
 import { MembersPage } from "./pages/members.js";
-import { reportError } from "./notices.js";
 import { TreePage } from "./tree/page.js";
 
 const main = document.getElementById("main");
@@ -58,8 +57,6 @@ const info = await read("console");
 showConnection(info);
 showTools(info);
 showOutages();
-showKafka().catch(reportError);
-live.addEventListener("recovered", () => showKafka().catch(reportError));
 addEventListener("hashchange", show);
 treeTab.addEventListener("click", goToTree);
 keepFocus();

@@ -5,6 +5,7 @@ import { goTo } from "./routes.js";
 import { button, element } from "./dom.js";
 import { icon } from "./icons.js";
 import { showModal } from "./modal.js";
+import { hiddenNotes } from "./partial.js";
 import { recent } from "./recent.js";
 import { count, number } from "./format.js";
 
@@ -24,6 +25,7 @@ export function openSearch() {
     const withData = element("input", { type: "checkbox", onchange: () => (startSearch(), input.focus()) });
     const list = element("ul", { class: "found", id: "found", role: "listbox", "aria-label": "Results" });
     const status = element("p", { class: "soft", role: "status" });
+    const notes = element("div");
     const dialog = element(
         "dialog",
         { class: "search", "aria-label": "Search", onclose: stopSearch, onclick: onClick },
@@ -40,6 +42,7 @@ export function openSearch() {
             ),
         ),
         list,
+        notes,
         status,
     );
     let timer, searching;
@@ -59,6 +62,7 @@ export function openSearch() {
         clearTimeout(timer);
         const text = (lastQuery = input.value.trim());
         list.replaceChildren();
+        notes.replaceChildren();
         status.textContent = "";
         if (!text) {
             for (const path of recent()) add(path, "", path);
@@ -77,6 +81,7 @@ export function openSearch() {
             )) {
                 matchCount += part.found.length;
                 for (const path of part.found) add(path, text, null, part.texts?.[path]);
+                notes.replaceChildren(...hiddenNotes("matches", part.hidden));
                 const searchedText = `${count(part.seen, "znode")} searched`;
                 if (part.end === "many")
                     status.textContent = `Showing the first ${number(matchCount)} results. Type more to narrow the search.`;

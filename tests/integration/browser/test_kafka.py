@@ -39,3 +39,14 @@ def test_a_partition_below_its_minimum_is_marked(page):
             page.goto(f"{address}#/kafka")
             expect(page.locator(".topic .badge")).to_have_text(["1 under min ISR"])
             expect(page.locator(".broker .soft")).to_have_text("leads 1 partition · min_in_sync 2")
+
+
+def test_any_chroot_can_be_entered_and_shows_the_brokers_that_are_down(page, address, zk, root):
+    chroot = f"{root}/prod/kafka"
+    blocking.Topics(zk, chroot).create("orders", {0: [1, 2]})
+    with blocking.BrokerRegistry(zk, chroot).register(blocking.BrokerInfo(1)):
+        page.goto(f"{address}#/kafka/missing")
+        expect(page.get_by_text("There is no Kafka cluster in /missing.")).to_be_visible()
+        page.get_by_label("Chroot").fill(chroot)
+        page.keyboard.press("Enter")
+        expect(page.locator(".broker", has_text="down").locator("h2")).to_have_text(["Broker 2"])

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import os
 import socket
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
 import pytest
 
 from coord import blocking
-from coord.console import live
-from tests.integration.browser.console_thread import NARROW, expect
+from coord.console import live, members
+from coord.recipes import CURATOR, KAZOO
+from coord.testing import server_in_thread
+from tests.integration.browser.console_thread import NARROW, console_in_thread, expect
 from tests.integration.browser.test_editor import hold
 
 GUID = "0" * 32
@@ -108,3 +111,41 @@ def test_locks_beyond_the_limit_of_watches_say_that_they_are_not_updated(
     zk.create(root)
     page.get_by_role("button", name="Search again").click()
     expect(page.locator(".page-head")).not_to_contain_text("not updated")
+
+
+@pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=["kazoo", "curator"])
+def test_a_card_follows_a_semaphore(page: Any, address: str, zk: Any, root: str, layout: Any) -> None:
+    def semaphore(name: str) -> Any:
+        return blocking.Semaphore(zk, f"{root}/gpu", 1, name, layout=layout)
+
+    def wait() -> None:
+        with semaphore("second"):
+            pass
+
+    card = page.locator(".lock", has_text=root)
+    with semaphore("first"):
+        page.goto(f"{address}#/locks")
+        expect(card).to_contain_text("first")
+    expect(card).to_contain_text("not held")
+    with ThreadPoolExecutor() as pool, semaphore("again"):
+        expect(card.locator(".holder")).to_contain_text("again")
+        pool.submit(wait)
+        expect(card).to_contain_text("1 waiting")
+        expect(card.locator(".holder")).to_have_count(1)
+    expect(card).to_contain_text("not held")
+
+
+def test_the_filter_of_clients_says_if_it_covers_only_some(
+    page: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(members, "CONNECTIONS_SHOWN", 1)
+    with (
+        server_in_thread() as server,
+        console_in_thread(server.connect_string) as address,
+        blocking.connect(server.connect_string),
+        blocking.connect(server.connect_string),
+    ):
+        page.goto(f"{address}#/members")
+        page.get_by_role("button", name="List").click()
+        page.get_by_label("Filter the clients").fill("nobody")
+        expect(page.get_by_role("note")).to_contain_text("covers only the 1 busiest")

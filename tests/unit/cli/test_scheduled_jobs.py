@@ -172,3 +172,22 @@ async def test_an_interval_is_shown_with_its_unit(zk: coord.Client, seconds: int
     (job,) = await listed(zk, "/jobs")
     assert job.text().startswith(f"report  every {shown}  ")
     assert job.json()["schedules"] == [stored]
+
+
+async def test_an_existing_znode_without_jobs_is_not_called_missing(zk: coord.Client) -> None:
+    with pytest.raises(coord.NoNode, match="no such znode"):
+        await listed(zk, "/app")
+    await zk.create("/app")
+    with pytest.raises(coord.NoNode, match="the znode exists, but no job"):
+        await listed(zk, "/app")
+
+
+async def test_unreadable_jobs_are_named_after_the_others(zk: coord.Client) -> None:
+    private = [coord.ACL(coord.Perms.READ, coord.Id("digest", "ann:x"))]
+    await put_entry(zk, "report")
+    await zk.create("/shop/entries/secret", acl=private)
+    job, warning = await text(zk, "/shop")
+    assert job.startswith("report")
+    assert "ACLs hide any jobs at or below /shop/entries/secret;" in warning
+    with pytest.raises(coord.NoAuth):
+        await listed(zk, "/shop/entries/secret")

@@ -2,6 +2,7 @@
 
 import { read } from "../api.js";
 import { button, element } from "../dom.js";
+import { partialNote } from "../partial.js";
 import { whitelistHint } from "./whitelist_hint.js";
 import { number, snapshotNote, timeAgo } from "../format.js";
 
@@ -74,6 +75,9 @@ function table({ clients, total, untold, time }, text) {
                 total ? "No client matches the filter." : "No clients are connected.",
             ),
         remaining > 0 && element("p", { class: "hint" }, `and ${number(remaining)} more with fewer requests`),
+        filter &&
+            total > clients.length &&
+            partialNote(`The filter covers only the ${number(clients.length)} busiest of ${number(total)} clients.`),
         untold.length > 0 && whitelistHint("To list all clients", "cons", untold.join(", ")),
         snapshotNote(time),
     ].filter(Boolean);

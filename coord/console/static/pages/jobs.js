@@ -6,6 +6,7 @@ import { button, element } from "../dom.js";
 import { live } from "../live.js";
 import { notice, reportError } from "../notices.js";
 import { count, dateTime, number, timeAgo } from "../format.js";
+import { hiddenNotes } from "../partial.js";
 import { Poller } from "./poller.js";
 
 const NONE = "–";
@@ -26,7 +27,8 @@ export class JobsPage {
         const head = element("div", { class: "page-head" }, element("h1", {}, "Jobs"), this.status, searchButton);
         this.container = element("section", { class: "page" });
         this.poller = new Poller(this.container, () => (this.isComplete ? this.refresh() : this.search()));
-        this.container.append(head, this.poller.warning, this.list);
+        this.notes = element("div");
+        this.container.append(head, this.poller.warning, this.notes, this.list);
         this.cards = new Map(); // path of the timetable -> card
         live.addEventListener("outage", () => (this.isComplete = false));
     }
@@ -46,18 +48,19 @@ export class JobsPage {
         this.searching?.abort();
         const { signal } = (this.searching = new AbortController());
         let isFirst = true;
-        for await (const { path, seen, end } of readLines("timetables", {}, signal)) {
+        for await (const { path, seen, end, hidden } of readLines("timetables", {}, signal)) {
             if (isFirst) {
                 this.cards.clear();
                 this.list.replaceChildren();
             }
             isFirst = false;
+            this.notes.replaceChildren(...hiddenNotes("jobs", hidden));
             if (path) await this.draw(path, signal);
             this.status.textContent = end
                 ? `${count(this.cards.size, "group")} of jobs in ${count(seen, "znode")}`
                 : `searched ${number(seen)} znodes …`;
         }
-        if (this.cards.size === 0) this.list.replaceChildren(emptyMessage());
+        if (this.cards.size === 0 && !this.notes.hasChildNodes()) this.list.replaceChildren(emptyMessage());
         this.isComplete = true;
     }
 
@@ -66,8 +69,8 @@ export class JobsPage {
     }
 
     async draw(path, signal) {
-        const { jobs } = await read("timetable", { path }, signal);
-        const text = JSON.stringify(jobs);
+        const { jobs, hidden } = await read("timetable", { path }, signal);
+        const text = JSON.stringify([jobs, hidden]);
         const existing = this.cards.get(path);
         if (existing?.text === text) return; // redrawing would lose the user's text selection
         const card = element(
@@ -75,6 +78,7 @@ export class JobsPage {
             { class: "card timetable" },
             element("div", { class: "card-head" }, element("h2", { class: "mono" }, path)),
             element("div", { class: "wide-table" }, this.table(jobs)),
+            hiddenNotes("jobs", hidden),
         );
         if (existing) existing.card.replaceWith(card);
         else this.list.append(card);

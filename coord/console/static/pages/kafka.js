@@ -1,8 +1,11 @@
 // The "Kafka" view: the brokers, the controller, and the topics with the leaders of their partitions.
 
 import { read } from "../api.js";
-import { element } from "../dom.js";
+import { field } from "../dialog.js";
+import { button, element } from "../dom.js";
 import { count, number } from "../format.js";
+import { hiddenNotes, partialNote, pathList } from "../partial.js";
+import { goTo } from "../routes.js";
 import { Poller } from "./poller.js";
 
 const TOPICS_SHOWN = 200;
@@ -13,11 +16,35 @@ export class KafkaPage {
         this.container = element("section", { class: "page" });
         this.list = element("div");
         this.poller = new Poller(this.container, () => this.refresh());
-        this.container.append(this.poller.warning, this.list);
+        this.input = element("input", { placeholder: "/team/prod/kafka", autocapitalize: "off", spellcheck: "false" });
+        this.container.append(this.poller.warning, this.list, this.chrootForm());
         this.open = new Set(); // names of the opened topics
     }
 
-    show() {
+    chrootForm() {
+        const onsubmit = (event) => {
+            event.preventDefault();
+            goTo("kafka", this.input.value.trim().replace(/^\/*/, "/"));
+        };
+        const searchAgain = () => {
+            this.skipsCache = true;
+            if (this.path === "/") this.show("/");
+            else goTo("kafka");
+        };
+        return element(
+            "form",
+            { class: "chroot-form", onsubmit },
+            field("Chroot", this.input),
+            button("Show", { type: "submit" }),
+            button("Search again", { onclick: searchAgain }),
+            element("p", { class: "soft" }, "The search covers two levels below the root. Enter any other chroot here."),
+        );
+    }
+
+    /** Shows the cluster whose chroot is `path`, or searches for clusters if it is "/". */
+    show(path) {
+        this.path = path;
+        this.input.value = path === "/" ? "" : path;
         this.drawn = null;
         this.list.replaceChildren(
             element("p", { class: "empty", "aria-busy": true }, "Looking for brokers …"),
@@ -30,22 +57,33 @@ export class KafkaPage {
     }
 
     async refresh() {
-        const { clusters } = await read("clusters");
-        const details = await Promise.all(clusters.map((chroot) => read("cluster", { chroot })));
-        const text = JSON.stringify(details);
+        const { path } = this;
+        const { clusters, hidden, skipped } = path === "/" ? await this.search() : { clusters: [path] };
+        const details = await Promise.all(clusters.map(readCluster));
+        if (path !== this.path) return;
+        const text = JSON.stringify([details, hidden, skipped]);
         if (text === this.drawn) return; // redrawing would lose the user's text selection
         this.drawn = text;
-        this.list.replaceChildren(
-            ...(details.length ? details.flatMap((cluster) => this.cluster(cluster)) : [emptyMessage()]),
-        );
+        const notes = hiddenNotes("clusters", hidden);
+        if (skipped) notes.push(partialNote(`There are too many znodes to search below ${pathList(skipped)}.`));
+        const parts = [...notes, ...details.flatMap((cluster) => this.cluster(cluster))];
+        this.list.replaceChildren(...(parts.length ? parts : [emptyMessage()]));
     }
 
-    cluster({ chroot, brokers, controller, problems, topics }) {
+    search() {
+        const fresh = this.skipsCache ? 1 : 0;
+        this.skipsCache = false;
+        return read("clusters", { fresh });
+    }
+
+    cluster({ chroot, error, exists, hidden, brokers, dead_brokers: dead, controller, problems, topics }) {
+        if (error) return [partialNote(`Cannot read ${error.path ?? chroot}. ${error.message}`)];
+        if (!exists) return [element("p", { class: "empty" }, `There is no Kafka cluster in ${chroot || "/"}.`)];
         const partitions = topics.flatMap((topic) => topic.partitions);
         // Only the first topics are shown, so those that need attention come first.
         const sorted = [...topics.filter(needsAttention), ...topics.filter((topic) => !needsAttention(topic))];
         const summary = [
-            count(brokers.length, "broker"),
+            count(brokers.length, "broker") + (dead.length ? ` up, ${number(dead.length)} down` : ""),
             count(topics.length, "topic"),
             count(partitions.length, "partition"),
         ];
@@ -58,13 +96,15 @@ export class KafkaPage {
                 controller === null && element("span", { class: "badge badge-bad" }, "no controller"),
                 badges(partitions),
             ),
+            ...hiddenNotes("requested moves", hidden),
             ...(problems.length ? [problemsCard(problems)] : []),
-            element("div", { class: "brokers" }, brokers.map(brokerCard)),
+            element("div", { class: "brokers" }, dead.map(deadBrokerCard), brokers.map(brokerCard)),
             element(
                 "section",
                 { class: "card topics" },
                 element("div", { class: "card-head" }, element("h2", {}, "Topics")),
-                topics.length === 0 && element("p", { class: "empty" }, "There are no topics."),
+                topics.length === 0 &&
+                    element("p", { class: "empty" }, problems.length ? "No topic could be read." : "There are no topics."),
                 sorted.slice(0, TOPICS_SHOWN).map((topic) => this.topic(topic)),
                 topics.length > TOPICS_SHOWN &&
                     element(
@@ -97,6 +137,16 @@ export class KafkaPage {
             fill();
         });
         return node;
+    }
+}
+
+/** Reads one cluster. A refusal becomes a part of the result, so that the other clusters are still shown. */
+async function readCluster(chroot) {
+    try {
+        return await read("cluster", { chroot });
+    } catch (error) {
+        if (!["no_auth", "bad_request"].includes(error.kind)) throw error;
+        return { chroot, error: { path: error.details.path, message: error.message } };
     }
 }
 
@@ -134,6 +184,16 @@ function problemsCard(problems) {
         element("div", { class: "card-head" }, element("h2", {}, "Damaged records and errors")),
         problems.slice(0, PROBLEMS_SHOWN).map((problem) => element("p", { class: "hint" }, problem)),
         more > 0 && element("p", { class: "hint" }, `and ${number(more)} more; coord topics lists them all`),
+    );
+}
+
+function deadBrokerCard({ broker, replicas }) {
+    const badge = element("span", { class: "badge badge-bad" }, "down");
+    return element(
+        "section",
+        { class: "card broker" },
+        element("div", { class: "card-head" }, element("h2", {}, `Broker ${broker}`), badge),
+        element("p", {}, `It is not registered, and holds ${count(replicas, "replica")}.`),
     );
 }
 

@@ -1,10 +1,11 @@
 // The "Locks" view: the holders and waiters of each lock. It searches all znodes once, and then watches the locks.
 
 import { read, readLines } from "../api.js";
-import { linkTo, parentOf } from "../routes.js";
+import { linkTo } from "../routes.js";
 import { button, element } from "../dom.js";
 import { live } from "../live.js";
 import { count, number, timeAgo } from "../format.js";
+import { hiddenNotes } from "../partial.js";
 import { Poller } from "./poller.js";
 import { openRelease } from "./release.js";
 
@@ -23,8 +24,10 @@ export class LocksPage {
         this.container = element("section", { class: "page" });
         // Watches keep the cards current, so the poller only repeats the search after a failure.
         this.poller = new Poller(this.container, async () => this.isComplete || this.search());
-        this.container.append(head, this.poller.warning, this.list);
+        this.notes = element("div");
+        this.container.append(head, this.poller.warning, this.notes, this.list);
         this.cards = new Map(); // path -> {card, paths}
+        this.latestReads = new Map(); // path -> the latest request, whose response may overtake an earlier one
         live.addEventListener("znode", ({ detail }) => this.changed(detail));
         live.addEventListener("unwatched", ({ detail }) => this.markUnwatched(detail));
         live.addEventListener("outage", () => (this.isComplete = false));
@@ -40,6 +43,7 @@ export class LocksPage {
         this.searching?.abort();
         this.cards.clear();
         this.list.replaceChildren();
+        this.latestReads.clear();
         live.watch("locks", []);
     }
 
@@ -48,25 +52,25 @@ export class LocksPage {
         this.searching?.abort();
         this.searching = new AbortController();
         let isFirst = true;
-        for await (const { lock, seen, end } of readLines("locks", {}, this.searching.signal)) {
+        for await (const { lock, seen, end, hidden } of readLines("locks", {}, this.searching.signal)) {
             if (isFirst) {
                 this.cards.clear();
                 this.list.replaceChildren();
             }
             isFirst = false;
+            this.notes.replaceChildren(...hiddenNotes("locks", hidden));
             if (lock) this.draw(lock);
             const summary = this.cards.size ? count(this.cards.size, "lock") : "none yet";
             this.status.textContent = end
                 ? `${count(this.cards.size, "lock")} in ${count(seen, "znode")}`
                 : `${summary} · searched ${number(seen)} znodes …`;
         }
-        if (this.cards.size === 0) this.list.replaceChildren(emptyMessage());
+        if (this.cards.size === 0 && !this.notes.hasChildNodes()) this.list.replaceChildren(emptyMessage());
         this.watchCards();
         this.isComplete = true;
     }
 
     draw(lock) {
-        const contenders = [...lock.holders, ...lock.waiting];
         const card = lockCard(lock, this.writable);
         const existing = this.cards.get(lock.path);
         if (existing) {
@@ -76,7 +80,8 @@ export class LocksPage {
         this.cards.set(lock.path, {
             card,
             drawn: JSON.stringify(lock),
-            paths: new Set([lock.path, ...contenders.map((contender) => parentOf(contender.path))]),
+            // An idle semaphore looks like a free lock, so the card keeps the parents that it has seen.
+            paths: new Set([lock.path, ...lock.parents, ...(existing?.paths ?? [])]),
             seen: existing?.seen ?? new Map(),
         });
         this.watchCards();
@@ -104,14 +109,17 @@ export class LocksPage {
 
     /**
      * Rereads a lock if its contenders may have changed. That includes the first event for a path, which reports only
-     * the current state. `seen` maps each path to its last known cversion.
+     * the current state. `seen` maps each path to its last known pzxid, because a cversion repeats if the znode is
+     * recreated.
      */
     async changed({ path, stat }) {
         for (const [lock, { paths, seen }] of this.cards) {
-            if (!paths.has(path) || (seen.has(path) && seen.get(path) === stat?.cversion)) continue;
-            seen.set(path, stat?.cversion);
-            await read("lock", { path: lock }).then(
-                (current) => this.redraw(current),
+            if (!paths.has(path) || (seen.has(path) && seen.get(path) === stat?.pzxid)) continue;
+            seen.set(path, stat?.pzxid);
+            const request = read("lock", { path: lock });
+            this.latestReads.set(lock, request);
+            await request.then(
+                (current) => this.latestReads.get(lock) === request && this.redraw(current),
                 () => this.container.isConnected && this.show(),
             );
         }

@@ -7,13 +7,13 @@ import { icon } from "../icons.js";
 import { openLogin } from "../login.js";
 import { reportError } from "../notices.js";
 
-/** `user` is the logged-in user, or null. ZooKeeper does not report a wrong password. */
+/** `user` is the logged-in user, or null. ZooKeeper does not report a wrong digest password. */
 export function permissionDenied(user) {
     const message =
         user === null
             ? "You do not have permission to read this znode. Log in as a user who does."
             : `Either ${user} does not have permission to read this znode, or the password was wrong. ` +
-              "ZooKeeper does not reject wrong passwords, so try logging in again.";
+              "ZooKeeper does not reject wrong digest passwords, so try logging in again.";
     return element(
         "section",
         { class: "card empty" },

@@ -42,7 +42,9 @@ export function openVersions(path, znode, onEdit) {
             }
             status.textContent =
                 {
-                    all: list.childElementCount ? "" : "The archive has no version that you have permission to read.",
+                    all: list.childElementCount
+                        ? "The list has only the archived versions that you have permission to read."
+                        : "The archive has no version that you have permission to read.",
                     many: "Older versions may exist. To list them all, run coord inspect --log.",
                 }[end ?? ""] ?? "The search stopped early, possibly because it ran out of memory.";
         } catch (error) {

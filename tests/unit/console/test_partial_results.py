@@ -1,0 +1,90 @@
+"""The console's routes name what they could not read, and keep the results of each login apart."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+import trio
+
+from coord import ACL, Id, Perms
+from coord.recipes import Topics
+from coord.recipes.timetables.layout import STATE
+from coord.tools.brokers import list_brokers
+
+PRIVATE = [ACL(Perms.ALL, Id("digest", "billing:hash"))]
+
+
+@pytest.mark.parametrize(
+    "route", ["locks", "timetables", "search?text=x", "search?text=x&data=1", "clusters"]
+)
+async def test_a_search_names_what_acls_hide(page, zk, route):
+    assert "hidden" not in (await page.get(f"api/{route}")).text
+    await zk.create("/billing", acl=PRIVATE)
+    await trio.sleep(61)  # The cached clusters expire.
+    last = (await page.get(f"api/{route}")).text.splitlines()[-1]
+    assert json.loads(last)["hidden"] == {"paths": ["/billing"], "total": 1}
+
+
+@pytest.mark.parametrize("route", ["locks", "timetables", "search?text=x", "clusters"])
+async def test_an_unreadable_root_is_named(page, zk, route):
+    await zk.set_acl("/", PRIVATE)
+    last = (await page.get(f"api/{route}")).text.splitlines()[-1]
+    assert json.loads(last)["hidden"]["paths"] == ["/"]
+
+
+async def test_an_unreadable_job_does_not_fail_its_timetable(page, zk):
+    await zk.ensure_path("/jobs/secret")
+    state = await zk.create(f"/jobs/secret/{STATE}", acl=PRIVATE)
+    assert (await page.get("api/timetable?path=/jobs")).json()["hidden"]["paths"] == [state]
+
+
+async def test_clusters_are_cached_for_each_login(page, zk):
+    await zk.ensure_path("/team/kafka/brokers/ids")
+    await zk.add_auth("digest", "ann:secret")
+    await zk.set_acl("/team", [ACL(Perms.ALL, Id("auth", ""))])
+    await page.post("api/login", json={"user": "ann", "password": "secret"})
+    assert (await page.get("api/clusters")).json() == {"clusters": ["/team/kafka"]}
+    await zk.ensure_path("/team/new/brokers/ids")
+    assert (await page.get("api/clusters")).json() == {"clusters": ["/team/kafka"]}
+    assert (await page.get("api/clusters?fresh=1")).json() == {"clusters": ["/team/kafka", "/team/new"]}
+    assert "kafka" in (await page.get("api/children?path=/team")).text
+    await page.post("api/login", json={"user": "ann", "password": "wrong"})
+    assert (await page.get("api/clusters")).json()["clusters"] == []
+    assert (await page.get("api/children?path=/team")).status_code == 403
+
+
+async def test_the_search_for_clusters_names_the_wide_znodes_that_it_skips(page, zk):
+    await zk.ensure_path("/team/kafka/brokers/ids")
+    transaction = zk.transaction()
+    transaction.create("/queue")
+    for number in range(1000):
+        transaction.create(f"/queue/{number}")
+    await transaction.commit()
+    found = (await page.get("api/clusters")).json()
+    assert found == {"clusters": ["/team/kafka"], "skipped": {"paths": ["/queue"], "total": 1}}
+
+
+async def test_a_cluster_names_its_unreadable_topics_and_moves(page, zk):
+    await Topics(zk).create("orders", {0: [1]})
+    await zk.set_acl("/brokers/topics/orders", PRIVATE)
+    await zk.ensure_path("/admin")
+    moves = await zk.create("/admin/reassign_partitions", acl=PRIVATE)
+    cluster = (await page.get("api/cluster")).json()
+    assert cluster["hidden"]["paths"] == [moves]
+    assert "orders" in cluster["problems"][0]
+
+
+async def test_an_unregistered_broker_is_down_in_the_console_and_on_a_terminal(page, zk):
+    await Topics(zk).create("orders", {0: [7]})
+    assert (await page.get("api/cluster")).json()["dead_brokers"] == [{"broker": 7, "replicas": 1}]
+    results = []
+    await list_brokers(zk, results.append)
+    assert "down" not in results[-1].text()
+    assert "7  down: it is not registered, and holds 1 replica" in results[-1].for_terminal().text()
+
+
+async def test_an_invalid_chroot_or_scheme_is_refused(page):
+    assert (await page.get("api/cluster?chroot=/a//b")).status_code == 400
+    response = await page.post("api/login", json={"user": "ann", "password": "x", "scheme": "kerberos"})
+    assert "expected digest or sasl" in response.text

@@ -31,7 +31,7 @@ from coord.recipes.base.json_data import parse_json_object
 from coord.recipes.once.layout import TURNS, JobSummary, record_path
 from coord.recipes.timetables.layout import STATE, JobState
 from coord.recipes.timetables.planning import is_run_by_coord_once
-from coord.recipes.timetables.timetable import _status
+from coord.recipes.timetables.timetable import job_status
 from coord.tools.command_io import Output
 from coord.tools.hidden_paths import hidden_warning, topmost
 from coord.tools.results import Note
@@ -111,7 +111,7 @@ async def _timetable_jobs(reader: JobReader, prefix: str, names: Sequence[str]) 
         path = f"{prefix}/{name}"
         with suppress(ValueError):  # The znode belongs to another program.
             if node is not None and (state := JobState.decode(node[0], path)).schedules:
-                found.append(StoredJob(TIMETABLE, path, _status(name, state, now_ms)))
+                found.append(StoredJob(TIMETABLE, path, job_status(name, state, now_ms)))
     return found
 
 

@@ -26,6 +26,8 @@ from coord.cli.locks.run_locked import FAILED, LockOptions
 from coord.cli.output import print_error
 from coord.cli.timetables import run_once
 from coord.internal.system.clocks import HAS_LOCALTIME
+from coord.internal.whole_files import read_whole
+from coord.limits import CONFIG_FILE_BYTES_MAX
 from coord.recipes.timetables.schedules import Schedule, cron_fields, schedule_from
 from coord.tools import scheduled_jobs
 from coord.tools.command_io import Output
@@ -282,5 +284,5 @@ def _name_of_file(file: Path) -> str:
 
 def _read(file: Path) -> bytes:
     with suppress(OSError):
-        return file.read_bytes()
+        return read_whole(file, CONFIG_FILE_BYTES_MAX)
     return b""

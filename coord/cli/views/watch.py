@@ -30,7 +30,7 @@ from coord import (
 from coord.internal.tasks import background_task, gather, unwrap_group
 from coord.tools.command_io import Output
 from coord.tools.formats import printable
-from coord.tools.results import data_json, long_json
+from coord.tools.results import Note, data_json, long_json
 
 EVENT_LABELS: Final = {
     EventType.CREATED: "created",
@@ -110,6 +110,7 @@ async def watch_subtree(
                 for _ in range(BACKLOG - sender.statistics().current_buffer_used):
                     sender.send_nowait(events.receive_nowait())
 
+    await _warn_if_unreadable(zk, out, path)
     async with (
         zk.add_watch(path, recursive=True) as events,
         background_task(report_connection),
@@ -127,6 +128,14 @@ async def watch_subtree(
                 remaining -= 1
             await out.drain()
     return 0
+
+
+async def _warn_if_unreadable(zk: Client, out: Output, path: str) -> None:
+    """The server accepts the watch in any case, but sends only the events of readable znodes."""
+    try:
+        await zk.exists(path)
+    except NoAuth:
+        out(Note(f"warning: you lack the READ permission on {path}; only readable znodes below it are shown"))
 
 
 async def _next_batch(

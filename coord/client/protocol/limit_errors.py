@@ -16,7 +16,7 @@ _LIMITED_PATH_OPS: Final = (Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREAT
 
 def explain_limits(op: int, body: bytes, code: int) -> str:
     """Return the explanation of the error `code` for a whole request, or "" if no limit applies."""
-    if code == ErrorCode.INVALID_ACL:
+    if code == ErrorCode.INVALID_ACL and len(body) > limits.ACL_ENTRIES_MAX:
         return f"{InvalidACL.explanation}; a request is also limited to {limits.ACL_ENTRIES_MAX} ACL entries"
     if code != ErrorCode.BAD_ARGUMENTS:
         return ""

@@ -87,10 +87,11 @@ class AccessChecks:
             message = f"creating the znode requires the CREATE permission on {parent_of(path)}"
             raise NoAuth(message, path=path, operation="import") from None
 
-    async def require_write(self, path: str) -> None:
+    async def require_write(self, path: str, data: bytes | None = b"") -> None:
+        """Also raises `RequestTooLarge` if the server would refuse `data`."""
         try:
             with suppress(BadVersion, NotReadOnly):
-                await self._zk.set(path, b"", version=WRONG_VERSION)
+                await self._zk.set(path, data, version=WRONG_VERSION)
         except NoAuth:
             raise cannot_replace(path, "WRITE") from None
 

@@ -63,15 +63,15 @@ class Replacer:
     async def _set_protected_data(
         self, znode: Znode, old: Sequence[ACL], new: Sequence[ACL], stat: Stat
     ) -> None:
-        await self._checks.require_write(znode.path)
+        await self._checks.require_write(znode.path, znode.data)
         own = await self._own_entries(old)
-        common = intersection(old, new)
+        intermediate = [*intersection(old, new), *own]
         try:
-            stat = await self._zk.set_acl(znode.path, [*common, *own], version=stat.aversion)
+            stat = await self._zk.set_acl(znode.path, intermediate, version=stat.aversion)
         except InvalidACL:  # the old ACL uses a scheme that has since been disabled
-            schemes = {"world", "ip", *(entry.id.scheme for entry in new)}
-            common = [entry for entry in common if entry.id.scheme in schemes]
-            stat = await self._zk.set_acl(znode.path, [*common, *own], version=stat.aversion)
+            schemes = {"world", "ip", "auth", *(entry.id.scheme for entry in new)}
+            intermediate = [entry for entry in intermediate if entry.id.scheme in schemes]
+            stat = await self._zk.set_acl(znode.path, intermediate, version=stat.aversion)
         try:
             await self._set_data(znode)
         except QuotaExceeded:  # after other errors, such as a timeout, the new data may have been written

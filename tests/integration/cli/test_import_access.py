@@ -228,3 +228,24 @@ async def test_a_dry_run_warns_of_a_large_znode(tmp_path: Path) -> None:
         out = await load(users["ann"], export(tmp_path, acl(OPEN), b"x" * 1_100_000), dry_run=True)
     assert "jute.maxbuffer" in str(out.lines[0])
     assert out.lines[1:] == ["/a: 2 would be created"]
+
+
+async def test_data_that_is_too_large_leaves_the_znode_unchanged(tmp_path: Path) -> None:
+    async with clients() as users:
+        await users["ann"].create("/a", b"old")
+        before = await users["old"].get("/a")
+        with pytest.raises(coord.RequestTooLarge):
+            await load(users["ann"], export(tmp_path, acl(OWN), b"x" * 1_100_000))
+        assert await users["old"].get("/a") == before
+
+
+async def test_an_acl_with_a_disabled_scheme_is_replaced(tmp_path: Path) -> None:
+    new = acl("ip:127.0.0.1:cdrwa")
+    async with embedded_server(data_dir=tmp_path) as server, coord.connect(server.connect_string) as zk:
+        await zk.create("/a", acl=[*coord.OPEN_ACL, ACL(coord.Perms.ALL, Id("digest", "a:b"))])
+    async with (
+        embedded_server(data_dir=tmp_path, digest_enabled=False) as server,
+        coord.connect(server.connect_string) as zk,
+    ):
+        await load(zk, export(tmp_path, new))
+        assert (await zk.get_acl("/a"))[0] == new

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import UserString
 from collections.abc import Iterator
 from typing import Any
 
@@ -9,6 +10,7 @@ import pytest
 
 from coord import ACL, BadArguments, Client, GetData, Id, InvalidACL, Perms, connect
 from coord.client.connection.hosts import Host, parse_connect_string
+from coord.security.sasl_settings import SaslSettings
 from tests.support.threaded_server import ThreadedServer
 
 LONG_PATH = "/" + "a" * 65536
@@ -61,6 +63,12 @@ async def test_sasl_must_be_a_pair_of_strings(server: ThreadedServer, sasl: Any)
         async with connect(server.address, sasl=sasl):
             pass
     assert "hunter" not in str(caught.value)
+
+
+async def test_sasl_accepts_objects_that_behave_like_strings() -> None:
+    with ThreadedServer(sasl=SaslSettings(users={"ann": "secret"})) as server:
+        async with connect(server.address, sasl=(UserString("ann"), UserString("secret"))) as zk:
+            assert Id("sasl", "ann") in await zk.who_am_i()
 
 
 @pytest.mark.parametrize("prefix", ["", "zk://", "dns-srv://", "a:1,"])

@@ -20,6 +20,8 @@ from coord.tools.subtrees.walk import for_each
 
 CHROOTS_MAX: Final = 1000
 """How many znodes of each level are checked."""
+DEEP_CLUSTERS_MAX: Final = 10
+"""How many clusters of the second level are returned, because the page reads each one at every poll."""
 CACHE_SECONDS: Final = 60.0
 
 T = TypeVar("T")
@@ -76,10 +78,11 @@ class ClusterSearch:
             level = await _search_children(zk, top_level)
             self._cache[zk] = now + CACHE_SECONDS, level
         _, second = self._cache[zk]
+        deep = sorted(second.clusters)
         return {
-            "clusters": sorted(first.clusters + second.clusters),
+            "clusters": first.clusters + deep[:DEEP_CLUSTERS_MAX],
             **paths_json("hidden", first.hidden + second.hidden),
-            **paths_json("skipped", first.skipped + second.skipped),
+            **paths_json("skipped", first.skipped + second.skipped + deep[DEEP_CLUSTERS_MAX:]),
         }
 
 

@@ -95,7 +95,7 @@ async def watch_stat_with_one_shot_watches(zk: Client, path: str, notify: Notify
             await trio.sleep(PAUSE_SECONDS)
 
 
-PATHS_MAX: Final = 1000
+PATHS_MAX: Final = 3000  # The card of a semaphore needs up to three.
 """How many znodes one page can watch. The page learns this limit, and marks what it cannot update."""
 STREAMS_MAX: Final = 500
 HEARTBEAT_SECONDS: Final = 20.0

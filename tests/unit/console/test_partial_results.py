@@ -88,3 +88,12 @@ async def test_an_invalid_chroot_or_scheme_is_refused(page):
     assert (await page.get("api/cluster?chroot=/a//b")).status_code == 400
     response = await page.post("api/login", json={"user": "ann", "password": "x", "scheme": "kerberos"})
     assert "expected digest or sasl" in response.text
+
+
+async def test_many_clusters_on_the_second_level_do_not_bury_the_others(page, zk):
+    deep = [f"/ci/{number:02}" for number in range(11)]
+    for chroot in [*deep, "/kafka"]:
+        await zk.ensure_path(f"{chroot}/brokers/ids")
+    found = (await page.get("api/clusters")).json()
+    assert found["clusters"] == ["/kafka", *deep[:10]]
+    assert found["skipped"]["paths"] == deep[10:]

@@ -65,7 +65,7 @@ export class KafkaPage {
         if (text === this.drawn) return; // redrawing would lose the user's text selection
         this.drawn = text;
         const notes = hiddenNotes("clusters", hidden);
-        if (skipped) notes.push(partialNote(`There are too many znodes to search below ${pathList(skipped)}.`));
+        if (skipped) notes.push(partialNote(`A limit of the search hides any clusters at or below ${pathList(skipped)}.`));
         const parts = [...notes, ...details.flatMap((cluster) => this.cluster(cluster))];
         this.list.replaceChildren(...(parts.length ? parts : [emptyMessage()]));
     }

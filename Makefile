@@ -230,6 +230,7 @@ bench-scale: $(VENV)/.ready  ## compare with Apache ZooKeeper for many znodes, s
 
 bench-recipes: $(VENV)/.ready  ## compare the recipes with kazoo's, on coord and on Apache ZooKeeper (needs Java and its jar); measure the broker registry (25 minutes, plus ZooKeeper's warm-ups)
 	$(BIN)/python -m benchmarks.recipes
+	$(BIN)/python -m benchmarks.recipes.checks
 	$(BIN)/python -m benchmarks.recipes.stacks
 	$(BIN)/python -m benchmarks.recipes.brokers
 	$(BIN)/python -m benchmarks.recipes.brokers --reconnect --partitions 100000

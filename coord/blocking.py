@@ -37,12 +37,13 @@ Differences, because a thread cannot be cancelled:
 from __future__ import annotations
 
 import coord
-from coord.bridge import thread_grants, thread_side
+from coord.bridge import grant_checks, thread_grants, thread_side
 from coord.bridge.exports import Exports, WatchMixin
 from coord.bridge.proxied_names import PROXIED
 from coord.bridge.proxy import Proxy, ProxyFactory
 from coord.bridge.thread_deadlines import fail_after as fail_after
 from coord.bridge.thread_deadlines import move_on_after as move_on_after
+from coord.internal import proxy_markers
 from coord.recipes.base import grant
 
 _MIXINS = {
@@ -56,6 +57,8 @@ _MIXINS = {
 def _mixin_of(original: type) -> type[Proxy] | None:
     if original in PROXIED and thread_grants.gives_grants(original):
         return thread_grants.ReleasableRecipe
+    if original not in _MIXINS and proxy_markers.is_marked_losable(original):
+        return grant_checks.LosableMixin
     return _MIXINS.get(original)
 
 

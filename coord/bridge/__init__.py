@@ -8,6 +8,7 @@ thread that runs trio, and programs use generated proxies that forward to them. 
 - `block` is the trio task behind a `with` block, and `callback` waits for a user's function.
 - `generator_task` is the trio task behind an async generator.
 - `proxy` generates the proxy classes, `proxied_names` lists them, and `exports` creates them on first use.
+- `grant_checks` lets a thread repeat the check of a grant without the trio thread.
 - `iterables` reads a caller's iterables in the caller's thread.
 - `docstrings` rewords the trio docstrings for each side.
 - `rebinding` makes a `LazyClient` and its recipes work after a fork.

@@ -115,13 +115,18 @@ def can_be_lost(cls: C) -> C:
     """Mark a class that has a thread-safe property `lost`, and a method `ensure` that raises if it is true.
 
     If a block yields an instance that is lost before the caller resumes, the bridge raises that error instead
-    of starting the body.
+    of starting the body. In `coord.blocking`, repeated checks need no switch to the trio thread.
     """
     return _mark_class(cls, "_can_be_lost")
 
 
 def is_losable(value: object) -> bool:
     return hasattr(type(value), "_can_be_lost")
+
+
+def is_marked_losable(cls: type) -> bool:
+    """Whether the class itself, and not only a base class, has the marker `can_be_lost`."""
+    return "_can_be_lost" in vars(cls)
 
 
 def holds_grant(cls: C) -> C:

@@ -14,6 +14,7 @@ from typing import Final
 
 from coord.bridge.portal import Portal
 from coord.bridge.proxy import Proxy
+from coord.internal import embedded_servers
 from coord.internal.system.clocks import continuous_seconds
 
 FRESH_CHECK_SECONDS: Final = 0.001
@@ -36,7 +37,7 @@ def check_grant(proxy: Proxy, check: Callable[[], object]) -> bool:
     The trio thread confirms a true result, because it may still be in the middle of that change.
     """
     portal = proxy._portal
-    if portal.has_virtual_time:  # A test's results must not depend on its speed.
+    if embedded_servers.running:  # A test's results must not depend on its speed.
         return bool(proxy._factory.call_in_trio(portal, check))
     is_fresh = continuous_seconds() - _last_switch.ended_at < FRESH_CHECK_SECONDS
     if is_fresh and _last_switch.portal is portal and portal.is_caught_up and not check():

@@ -28,6 +28,7 @@ import trio
 from coord import LiveSession
 from coord.bridge.proxy import Proxy
 from coord.config import Config
+from coord.internal import embedded_servers
 from coord.internal.values import Duration, seconds_of
 from coord.operating.hooks import server_with_hooks
 from coord.server.disk.writer import MemoryDisk
@@ -264,8 +265,10 @@ async def server_nursery() -> AsyncIterator[trio.Nursery]:
     nurseries = trio.open_nursery()
     nursery = await nurseries.__aenter__()
     try:
+        embedded_servers.running.add(nursery)
         yield nursery
     finally:
+        embedded_servers.running.discard(nursery)
         await nurseries.__aexit__(None, None, None)
 
 

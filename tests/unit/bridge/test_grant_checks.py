@@ -3,12 +3,15 @@
 import os
 
 import pytest
+import trio
 from trio.testing import MockClock
 
 from coord import ForkedClient, blocking
 from coord.bridge import grant_checks
+from coord.bridge.portal import Portal, as_default
 from coord.client.connection import session_guard
-from coord.testing import server_in_thread
+from coord.internal import embedded_servers
+from coord.testing import embedded_server, server_in_thread
 from recipes import ItemLost, LockLost
 from tests.support.waiting import wait_until
 
@@ -23,8 +26,9 @@ def real_time(monkeypatch):
 
 @pytest.fixture
 def zk(world):
-    world.portal.has_virtual_time = False
-    with blocking.connect(world.hosts) as zk:
+    """A client that behaves as it does with a real server."""
+    with pytest.MonkeyPatch.context() as patch, blocking.connect(world.hosts) as zk:
+        patch.setattr(embedded_servers, "running", set())
         yield zk
 
 
@@ -135,3 +139,19 @@ def test_with_a_test_server_every_check_takes_a_switch():
         blocking.Lock(zk, "/a") as grant,
     ):
         assert [switches_of(grant, grant.ensure) for _ in range(2)] == [1, 1]
+
+
+async def test_with_a_test_server_in_another_event_loop_every_check_takes_a_switch():
+    def check_twice(hosts):
+        with (
+            Portal() as portal,
+            as_default(portal),
+            blocking.connect(hosts) as zk,
+            blocking.Lock(zk, "/a") as grant,
+        ):
+            return [switches_of(grant, grant.ensure) for _ in range(2)]
+
+    before = set(embedded_servers.running)
+    async with embedded_server() as server:
+        assert await trio.to_thread.run_sync(check_twice, server.connect_string) == [1, 1]
+    assert embedded_servers.running == before

@@ -6,7 +6,7 @@ from /proc, which requires Linux.
 
 Synopsis::
 
-    with Ensemble.temporary(Flavour.COORD, 3) as ensemble:
+    with Ensemble.temporary(Implementation.COORD, 3) as ensemble:
         ensemble.hosts  # "127.0.0.1:12001,127.0.0.1:12002,127.0.0.1:12003"
         ensemble.leader().kill()
 """
@@ -34,7 +34,7 @@ from coord.operating.commands.ensemble import free_ports
 from coord.wire.server_status import parse_status
 
 
-class Flavour(StrEnum):
+class Implementation(StrEnum):
     """A server implementation."""
 
     COORD = "coord"
@@ -42,12 +42,12 @@ class Flavour(StrEnum):
 
     @property
     def full_name(self) -> str:
-        return "Apache ZooKeeper" if self is Flavour.ZOOKEEPER else "coord"
+        return "Apache ZooKeeper" if self is Implementation.ZOOKEEPER else "coord"
 
 
-def installed() -> list[Flavour]:
+def installed() -> list[Implementation]:
     """Return the server implementations that can run on this machine."""
-    return [Flavour.COORD] if missing_zookeeper() else list(Flavour)
+    return [Implementation.COORD] if missing_zookeeper() else list(Implementation)
 
 
 START_SECONDS: Final = 120.0
@@ -78,7 +78,7 @@ class Member:
 
     def __init__(
         self,
-        flavour: Flavour,
+        implementation: Implementation,
         directory: Path,
         port: int,
         command: Sequence[str] = COORD_COMMAND,
@@ -90,7 +90,7 @@ class Member:
         self.port = port
         self.address = (HOST, port)
         self.config = directory / "zoo.cfg"
-        self.flavour, self._directory, self._command = flavour, directory, command
+        self.implementation, self._directory, self._command = implementation, directory, command
         self._java_options = (*java_options, KEEP_COMPILER_THREADS)
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -102,7 +102,7 @@ class Member:
     def start(self) -> None:
         """Start the process. Returns before the server is ready."""
         command = [*self._command, str(self.config)]
-        if self.flavour == Flavour.ZOOKEEPER:
+        if self.implementation == Implementation.ZOOKEEPER:
             command = [
                 *java_command(self._directory, ZOOKEEPER, options=self._java_options),
                 str(self.config),
@@ -198,7 +198,7 @@ class Member:
 
 
 def jvms_of(members: Iterable[Member]) -> list[Member]:
-    return [member for member in members if member.flavour is Flavour.ZOOKEEPER]
+    return [member for member in members if member.implementation is Implementation.ZOOKEEPER]
 
 
 class Ensemble:
@@ -206,7 +206,7 @@ class Ensemble:
 
     def __init__(
         self,
-        flavour: Flavour,
+        implementation: Implementation,
         size: int,
         directory: Path,
         *,
@@ -226,8 +226,8 @@ class Ensemble:
         - With `separate_hosts`, each member has its own loopback address for its peers, so that `config` can
           give all members the same port, such as ``observerMasterPort``.
         """
-        if flavour == Flavour.ZOOKEEPER and (reason := missing_zookeeper()):
-            raise OSError(f"{flavour.full_name} cannot run: {reason}")
+        if implementation == Implementation.ZOOKEEPER and (reason := missing_zookeeper()):
+            raise OSError(f"{implementation.full_name} cannot run: {reason}")
         self.start_seconds = 0.0
         """The time from the start until all members were ready."""
         ports = free_ports([0] * 4 * size)
@@ -240,12 +240,12 @@ class Ensemble:
                 f"{host}:{ports[size + index]}:{ports[2 * size + index]}{role}"
             )
         for index in range(size):
-            subdirectory = directory / f"{flavour}{index + 1}"
+            subdirectory = directory / f"{implementation}{index + 1}"
             keys = {} if key_store is None else _tls_keys(key_store, ports[3 * size + index])
             if index >= voters:
                 keys["peerType"] = "observer"
             make_directory(subdirectory, index + 1, ports[index], server_lines | keys | dict(config or {}))
-            self.members.append(Member(flavour, subdirectory, ports[index], command, java_options))
+            self.members.append(Member(implementation, subdirectory, ports[index], command, java_options))
         self.hosts = ",".join(f"{HOST}:{port}" for port in ports[:size])
         self.addresses = [member.address for member in self.members]
         self._tls_ports = dict(zip(self.members, ports[3 * size :], strict=True))
@@ -254,7 +254,7 @@ class Ensemble:
     @contextmanager
     def temporary(
         cls,
-        flavour: Flavour,
+        implementation: Implementation,
         size: int,
         *,
         config: Mapping[str, str] | None = None,
@@ -262,9 +262,9 @@ class Ensemble:
         key_store: Path | None = None,
     ) -> Iterator[Self]:
         """Run an ensemble in a temporary directory for the duration of the block."""
-        with tempfile.TemporaryDirectory(prefix=f"{flavour}-") as directory:
+        with tempfile.TemporaryDirectory(prefix=f"{implementation}-") as directory:
             ensemble = cls(
-                flavour, size, Path(directory), config=config, command=command, key_store=key_store
+                implementation, size, Path(directory), config=config, command=command, key_store=key_store
             )
             with ensemble.running():
                 yield ensemble
@@ -349,13 +349,13 @@ class Ensemble:
 
 @contextmanager
 def side_by_side(
-    flavours: Iterable[Flavour], size: int, *, quick: bool, key_store: Path | None = None
-) -> Iterator[tuple[dict[Flavour, Ensemble], WarmUp]]:
+    implementations: Iterable[Implementation], size: int, *, quick: bool, key_store: Path | None = None
+) -> Iterator[tuple[dict[Implementation, Ensemble], WarmUp]]:
     """Keep an ensemble of each implementation running, and yield them with the warm-up of their JVMs."""
     with ExitStack() as stack:
         ensembles = {
-            flavour: stack.enter_context(Ensemble.temporary(flavour, size, key_store=key_store))
-            for flavour in flavours
+            implementation: stack.enter_context(Ensemble.temporary(implementation, size, key_store=key_store))
+            for implementation in implementations
         }
         members = [member for ensemble in ensembles.values() for member in ensemble.members]
         yield ensembles, WarmUp(jvms_of(members), quick=quick)
@@ -363,14 +363,18 @@ def side_by_side(
 
 @contextmanager
 def scale_servers(
-    flavour: Flavour, size: int, directory: Path, config: Mapping[str, str] = {}, observers: int = 0
+    implementation: Implementation,
+    size: int,
+    directory: Path,
+    config: Mapping[str, str] = {},
+    observers: int = 0,
 ) -> Iterator[list[Member]]:
     """Run an ensemble with the settings of the scale benchmarks, and yield its members when they are ready.
 
     The settings are longer time limits, a larger Java heap, and a log of coord's garbage collections.
     """
     ensemble = Ensemble(
-        flavour,
+        implementation,
         size,
         directory,
         config={"initLimit": "30", "syncLimit": "15", **config},
@@ -385,7 +389,7 @@ def scale_servers(
 
 @contextmanager
 def standalone_server(
-    flavour: Flavour = Flavour.COORD, *, quick: bool = False
+    implementation: Implementation = Implementation.COORD, *, quick: bool = False
 ) -> Iterator[tuple[str, WarmUp]]:
     """Run one server for the client and recipes benchmarks, and yield its connection string and warm-up."""
     config = {
@@ -393,7 +397,7 @@ def standalone_server(
         "minSessionTimeout": str(STANDALONE_TICK_MS),
         "maxSessionTimeout": str(STANDALONE_SESSION_MS_MAX),
     }
-    with Ensemble.temporary(flavour, 1, config=config) as ensemble:
+    with Ensemble.temporary(implementation, 1, config=config) as ensemble:
         warm_up = WarmUp(jvms_of(ensemble.members), quick=quick)
         warm_up.run_steady_load(ensemble.addresses)
         yield ensemble.hosts, warm_up
@@ -414,7 +418,9 @@ def chosen_server(options: argparse.Namespace, *, quick: bool = False) -> Iterat
     if options.server:
         yield options.server, WarmUp(quick=quick)
         return
-    with standalone_server(Flavour.ZOOKEEPER if options.zookeeper else Flavour.COORD, quick=quick) as server:
+    with standalone_server(
+        Implementation.ZOOKEEPER if options.zookeeper else Implementation.COORD, quick=quick
+    ) as server:
         yield server
 
 

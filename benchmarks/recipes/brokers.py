@@ -277,10 +277,10 @@ async def measure_reconnect(hosts: str, warm_up: WarmUp, partitions: int, rounds
 
 def _compare_reconnects(partitions: int, rounds: int) -> None:
     columns: dict[str, list[Figure]] = {}
-    for flavour in installed():
-        with standalone_server(flavour) as (hosts, warm_up):
+    for implementation in installed():
+        with standalone_server(implementation) as (hosts, warm_up):
             figures = trio.run(measure_reconnect, hosts, warm_up, partitions, rounds)
-            columns[flavour] = [*figures, *warm_up.figures()]
+            columns[implementation] = [*figures, *warm_up.figures()]
     print_table(f"reconnect, {partitions:,} partitions", columns)
 
 

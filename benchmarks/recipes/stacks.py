@@ -25,7 +25,7 @@ from kazoo.client import KazooClient
 
 from benchmarks.harness.delay import delayed
 from benchmarks.harness.output import Figure, print_environment, print_table
-from benchmarks.harness.servers import START_SECONDS, Ensemble, Flavour, installed, jvms_of
+from benchmarks.harness.servers import START_SECONDS, Ensemble, Implementation, installed, jvms_of
 from benchmarks.harness.warm_up import WarmUp
 from benchmarks.harness.wire import HOST, four_letter_word
 from coord import blocking
@@ -62,9 +62,11 @@ WARM_UP_FACTOR: Final = 3
 
 
 @contextmanager
-def _lock_factory(flavour: Flavour, hosts: str, *, wait_for_release: bool = True) -> Iterator[LockFactory]:
+def _lock_factory(
+    implementation: Implementation, hosts: str, *, wait_for_release: bool = True
+) -> Iterator[LockFactory]:
     """Connect with the client of this stack."""
-    if flavour is Flavour.COORD:
+    if implementation is Implementation.COORD:
         with blocking.connect(hosts) as zk:
             yield partial(blocking.Lock, zk, wait_for_release=wait_for_release)
         return
@@ -77,9 +79,11 @@ def _lock_factory(flavour: Flavour, hosts: str, *, wait_for_release: bool = True
         client.close()
 
 
-def _contend(flavour: Flavour, hosts: str, workload: Workload, seconds: float, start: Barrier) -> int:
+def _contend(
+    implementation: Implementation, hosts: str, workload: Workload, seconds: float, start: Barrier
+) -> int:
     """Run one contender, in a process of its own. Return how often it got the lock within `seconds`."""
-    with _lock_factory(flavour, hosts) as lock_at:
+    with _lock_factory(implementation, hosts) as lock_at:
         lock = lock_at("/stacks/shared")
         with lock:  # this creates the parent, and finishes the imports
             pass
@@ -102,20 +106,22 @@ def _work(seconds: float) -> None:
         time.sleep(seconds)
 
 
-def _rate(flavour: Flavour, port: int, workload: Workload, seconds: float) -> float:
+def _rate(implementation: Implementation, port: int, workload: Workload, seconds: float) -> float:
     """Return the acquisitions per second of all contenders together."""
     context = multiprocessing.get_context("spawn")
     with context.Manager() as manager, ProcessPoolExecutor(workload.contenders, context) as processes:
         start = manager.Barrier(workload.contenders)
-        contender = partial(_contend, flavour, f"{HOST}:{port}", workload, seconds, start)
+        contender = partial(_contend, implementation, f"{HOST}:{port}", workload, seconds, start)
         results = [processes.submit(contender) for _ in range(workload.contenders)]
         return sum(result.result() for result in results) / seconds
 
 
-def _request_ms(flavour: Flavour, port: int, seconds: float, *, wait_for_release: bool = True) -> float:
+def _request_ms(
+    implementation: Implementation, port: int, seconds: float, *, wait_for_release: bool = True
+) -> float:
     """Return the median time that a lock on a new path adds to a request, with pauses between requests."""
     times: list[float] = []
-    with _lock_factory(flavour, f"{HOST}:{port}", wait_for_release=wait_for_release) as lock_at:
+    with _lock_factory(implementation, f"{HOST}:{port}", wait_for_release=wait_for_release) as lock_at:
         deadline = time.monotonic() + seconds
         while not times or time.monotonic() < deadline:
             began = time.perf_counter()
@@ -126,16 +132,18 @@ def _request_ms(flavour: Flavour, port: int, seconds: float, *, wait_for_release
     return statistics.median(times) * 1000
 
 
-def _rows(flavour: Flavour, port: int, distant_port: int, seconds: float) -> dict[str, Callable[[], float]]:
+def _rows(
+    implementation: Implementation, port: int, distant_port: int, seconds: float
+) -> dict[str, Callable[[], float]]:
     """Return a function that measures each row of this stack, by the row's name."""
     rows: dict[str, Callable[[], float]] = {}
     for workload in WORKLOADS:
         distant_name = f"{workload.name}, {ROUND_TRIP_MS} ms away"
-        rows[workload.name] = partial(_rate, flavour, port, workload, seconds)
-        rows[distant_name] = partial(_rate, flavour, distant_port, workload, seconds)
-    request = partial(_request_ms, flavour, distant_port, seconds)
+        rows[workload.name] = partial(_rate, implementation, port, workload, seconds)
+        rows[distant_name] = partial(_rate, implementation, distant_port, workload, seconds)
+    request = partial(_request_ms, implementation, distant_port, seconds)
     rows[REQUEST] = request
-    if flavour is Flavour.COORD:
+    if implementation is Implementation.COORD:
         rows[REQUEST_WITHOUT_WAIT] = partial(request, wait_for_release=False)
     return rows
 
@@ -144,22 +152,22 @@ class Stack:
     """An ensemble with its client library, and the results of the rounds so far."""
 
     def __init__(
-        self, flavour: Flavour, seconds: float, exit_stack: ExitStack, *, quick: bool = False
+        self, implementation: Implementation, seconds: float, exit_stack: ExitStack, *, quick: bool = False
     ) -> None:
         """Start the ensemble and its relay, which run until `exit_stack` closes, and warm them up."""
-        self._ensemble = exit_stack.enter_context(Ensemble.temporary(flavour, MEMBERS))
+        self._ensemble = exit_stack.enter_context(Ensemble.temporary(implementation, MEMBERS))
         leader = self._ensemble.leader()
         port = next(member.port for member in self._ensemble.members if member is not leader)
         print(four_letter_word(port, "srvr").splitlines()[0], file=sys.stderr)
         distant_port = exit_stack.enter_context(delayed(port, ROUND_TRIP_MS / 1000))
-        self._rows = _rows(flavour, port, distant_port, seconds)
+        self._rows = _rows(implementation, port, distant_port, seconds)
         self._results: dict[str, list[float]] = {name: [] for name in self._rows}
 
         self._warm_up = WarmUp(jvms_of(self._ensemble.members), quick=quick)
         self._warm_up.run_steady_load(self._ensemble.addresses)
         for _ in self._warm_up.until_settled():
             for workload in WARM_UP:
-                _rate(flavour, port, workload, WARM_UP_FACTOR * seconds)
+                _rate(implementation, port, workload, WARM_UP_FACTOR * seconds)
             self._ensemble.delete_all_znodes()
 
     def measure_round(self) -> None:
@@ -188,7 +196,7 @@ def main(argv: Sequence[str]) -> int:
     options = parser.parse_args(argv)
     if options.rounds < 1 or not options.seconds > 0:
         parser.error(f"--rounds and --seconds must be positive, got {options.rounds} and {options.seconds}")
-    if Flavour.ZOOKEEPER not in installed():
+    if Implementation.ZOOKEEPER not in installed():
         parser.error("Apache ZooKeeper cannot run here: install Java, and Debian's package zookeeper")
     print_environment(" ".join([parser.prog, *argv]), ("coord", "kazoo", "trio"))
     try:
@@ -201,8 +209,8 @@ def main(argv: Sequence[str]) -> int:
 
 def _compare(rounds: int, seconds: float) -> dict[str, list[Figure]]:
     with ExitStack() as exit_stack:
-        ours = Stack(Flavour.COORD, seconds, exit_stack)
-        theirs = Stack(Flavour.ZOOKEEPER, seconds, exit_stack)
+        ours = Stack(Implementation.COORD, seconds, exit_stack)
+        theirs = Stack(Implementation.ZOOKEEPER, seconds, exit_stack)
         order = [ours, theirs]
         for _ in range(rounds):
             for stack in order:

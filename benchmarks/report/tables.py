@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any, Final
 
-from benchmarks.harness.servers import Flavour
+from benchmarks.harness.servers import Implementation
 from benchmarks.harness.warm_up import COMPILER_SHARE_MAX
 from benchmarks.server.measure import FAILOVER, TLS
 from coord.server.disk.recovery import PEER_WAIT_MS
@@ -38,7 +38,7 @@ _BOOTSTRAP_WAIT: Final = (
 
 def cold_rows(data: Data) -> list[str]:
     """Return the titles of ZooKeeper's rows that lack a low compiler share for one of their measurements."""
-    side = data["sides"].get(Flavour.ZOOKEEPER)
+    side = data["sides"].get(Implementation.ZOOKEEPER)
     if side is None:
         return []
     shares = side.get("compiler_shares", {})
@@ -125,7 +125,7 @@ def _cpu_shares(runs: Mapping[str, Data], key: str) -> list[float]:
 def _table(heading: str, data: Data) -> str:
     sides = list(data["sides"].values())
     has_rates = heading != _WITHOUT_TLS or len(sides) == 1  # those rates stand on another page
-    names = [Flavour(kind).full_name for kind in data["sides"]]
+    names = [Implementation(kind).full_name for kind in data["sides"]]
     columns = [f"{heading}, operations per second", *names] if has_rates else [heading]
     if len(sides) > 1:
         columns += ["Throughput ratio", "p99 latency ratio"]
@@ -172,7 +172,10 @@ def not_ahead(runs: Mapping[str, Data], *, footprint: bool = True) -> str:
 def _footprint_table(runs: Mapping[str, Data]) -> str:
     """The table of start time, memory and failover."""
     kinds = list(next(iter(runs.values()))["sides"])
-    lines = [["Measurement", *(Flavour(kind).full_name for kind in kinds)], ["---", *["---:"] * len(kinds)]]
+    lines = [
+        ["Measurement", *(Implementation(kind).full_name for kind in kinds)],
+        ["---", *["---:"] * len(kinds)],
+    ]
     for heading, data in runs.items():
         sides = [data["sides"][kind] for kind in kinds]
         remark = _BOOTSTRAP_WAIT if int(data["members"]) > 1 else ""

@@ -20,61 +20,69 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.harness.output import Figure, print_environment, print_table
-from benchmarks.harness.servers import Flavour, installed
+from benchmarks.harness.servers import Implementation, installed
 from benchmarks.harness.warm_up import COMPILER_SHARE, ColdJVMError
 from benchmarks.scale import clients, members, readers, regions, sizes, znodes
 
-Part = Callable[[Flavour, Path, argparse.Namespace], Iterator[Figure]]
+Part = Callable[[Implementation, Path, argparse.Namespace], Iterator[Figure]]
 
 PARTS: Final[dict[str, tuple[str, Part]]] = {
     "znodes": (
         "{0.znodes:,} znodes of 100 bytes",
-        lambda flavour, directory, options: znodes.measure(
-            flavour, directory, options.znodes, options.seconds
+        lambda implementation, directory, options: znodes.measure(
+            implementation, directory, options.znodes, options.seconds
         ),
     ),
     "sessions": (
         "{0.sessions:,} idle sessions",
-        lambda flavour, directory, options: clients.idle_sessions(
-            flavour, directory, options.sessions, options.seconds
+        lambda implementation, directory, options: clients.idle_sessions(
+            implementation, directory, options.sessions, options.seconds
         ),
     ),
     "watches": (
         "{0.watches:,} watches on one znode",
-        lambda flavour, directory, options: clients.watches(flavour, directory, options.watches),
+        lambda implementation, directory, options: clients.watches(
+            implementation, directory, options.watches
+        ),
     ),
     "line": (
         "{0.waiters:,} waiters for one lock",
-        lambda flavour, directory, options: clients.lock_queue(flavour, directory, options.waiters),
+        lambda implementation, directory, options: clients.lock_queue(
+            implementation, directory, options.waiters
+        ),
     ),
     "children": (
         "{0.children:,} children of one znode",
-        lambda flavour, directory, options: sizes.children(flavour, directory, options.children),
+        lambda implementation, directory, options: sizes.children(
+            implementation, directory, options.children
+        ),
     ),
     "ephemerals": (
         "{0.ephemerals:,} ephemeral znodes of one session",
-        lambda flavour, directory, options: sizes.ephemerals(flavour, directory, options.ephemerals),
+        lambda implementation, directory, options: sizes.ephemerals(
+            implementation, directory, options.ephemerals
+        ),
     ),
     "locks": (
         "{0.locks:,} locks of one client",
-        lambda flavour, directory, options: sizes.locks(flavour, directory, options.locks),
+        lambda implementation, directory, options: sizes.locks(implementation, directory, options.locks),
     ),
     "values": (
         "{0.values:,} values of 1 MB",
-        lambda flavour, directory, options: sizes.values(flavour, directory, options.values),
+        lambda implementation, directory, options: sizes.values(implementation, directory, options.values),
     ),
     "readers": (
         "a server with readers, {0.copied:,} znodes",
-        lambda flavour, directory, options: readers.measure(flavour, directory, options.copied),
+        lambda implementation, directory, options: readers.measure(implementation, directory, options.copied),
     ),
     "regions": (
         "members in regions, 20 ms from each other",
-        lambda flavour, directory, options: regions.measure(flavour, directory),
+        lambda implementation, directory, options: regions.measure(implementation, directory),
     ),
     "members": (
         "up to {0.members} members",
-        lambda flavour, directory, options: members.measure(
-            flavour, directory, options.seconds, options.members
+        lambda implementation, directory, options: members.measure(
+            implementation, directory, options.seconds, options.members
         ),
     ),
 }
@@ -88,11 +96,16 @@ def main(argv: Sequence[str]) -> int:
     if unknown := set(options.parts) - PARTS.keys():
         parser.error(f"there is no part {', '.join(sorted(unknown))}")
     print_environment(" ".join(["python -m benchmarks.scale", *argv]))
-    flavours = [flavour for flavour in installed() if options.only in (None, flavour)]
+    implementations = [
+        implementation for implementation in installed() if options.only in (None, implementation)
+    ]
     for name in options.parts or PARTS:
         title, part = PARTS[name]
         try:
-            columns = {flavour.value: _measure(part, flavour, options) for flavour in flavours}
+            columns = {
+                implementation.value: _measure(part, implementation, options)
+                for implementation in implementations
+            }
         except ColdJVMError as error:
             print(f"benchmarks: {error}", file=sys.stderr)
             return 1
@@ -100,16 +113,16 @@ def main(argv: Sequence[str]) -> int:
     return 0
 
 
-def _measure(part: Part, flavour: Flavour, options: argparse.Namespace) -> list[Figure]:
+def _measure(part: Part, implementation: Implementation, options: argparse.Namespace) -> list[Figure]:
     """Return the figures of one part. If it fails, print the error and return the figures so far."""
     figures: list[Figure] = []
     with tempfile.TemporaryDirectory(prefix="scale-") as directory:
         try:
-            figures.extend(part(flavour, Path(directory), options))
+            figures.extend(part(implementation, Path(directory), options))
         except ColdJVMError:
             raise
         except OSError as failure:
-            print(f"{flavour}: {failure}", file=sys.stderr)
+            print(f"{implementation}: {failure}", file=sys.stderr)
     shares = sorted(figure for figure in figures if figure.name == COMPILER_SHARE)
     return [figure for figure in figures if figure not in shares] + shares[-1:]
 
@@ -120,7 +133,9 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; default: all")
     parser.add_argument(
-        "--only", choices=[flavour.value for flavour in Flavour], help="measure only this server"
+        "--only",
+        choices=[implementation.value for implementation in Implementation],
+        help="measure only this server",
     )
     for name, default in (
         ("znodes", 1_000_000),

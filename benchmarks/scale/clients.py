@@ -22,7 +22,7 @@ import trio
 
 import coord
 from benchmarks.harness.output import Figure
-from benchmarks.harness.servers import Flavour, Member, scale_servers
+from benchmarks.harness.servers import Implementation, Member, scale_servers
 from benchmarks.harness.wire import (
     CLOSE,
     PING_FRAME,
@@ -45,9 +45,11 @@ LOCK_SESSION_SECONDS: Final = 40.0
 POLL_SECONDS: Final = 0.05
 
 
-def idle_sessions(flavour: Flavour, directory: Path, sessions: int, seconds: float) -> Iterator[Figure]:
+def idle_sessions(
+    implementation: Implementation, directory: Path, sessions: int, seconds: float
+) -> Iterator[Figure]:
     for timeout_ms in TIMEOUTS_MS:
-        with scale_servers(flavour, 1, directory / str(timeout_ms)) as (server,):
+        with scale_servers(implementation, 1, directory / str(timeout_ms)) as (server,):
             yield from warm_figures([server], partial(_idle_sessions, server, sessions, timeout_ms, seconds))
 
 
@@ -66,8 +68,8 @@ def _idle_sessions(server: Member, sessions: int, timeout_ms: int, seconds: floa
             yield Figure("sessions opened", "/s", sessions / opened)
 
 
-def watches(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
-    with scale_servers(flavour, 1, directory) as (server,):
+def watches(implementation: Implementation, directory: Path, count: int) -> Iterator[Figure]:
+    with scale_servers(implementation, 1, directory) as (server,):
         yield from warm_figures([server], partial(_watches, server, count))
 
 
@@ -89,8 +91,8 @@ def _watches(server: Member, count: int) -> Iterator[Figure]:
     yield Figure("CPU of the server", "us/event", median(cpu) / count * 1e6)
 
 
-def lock_queue(flavour: Flavour, directory: Path, waiters: int) -> Iterator[Figure]:
-    with scale_servers(flavour, 1, directory) as (server,):
+def lock_queue(implementation: Implementation, directory: Path, waiters: int) -> Iterator[Figure]:
+    with scale_servers(implementation, 1, directory) as (server,):
         yield from warm_figures([server], partial(_lock_queue, server, waiters))
 
 

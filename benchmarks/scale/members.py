@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.harness.output import Figure
-from benchmarks.harness.servers import Flavour, Member, scale_servers
+from benchmarks.harness.servers import Implementation, Member, scale_servers
 from benchmarks.harness.wire import Connection, Request, ServerError, create, frame, get_data, set_data
 from benchmarks.scale.repetition import warm_figures
 from coord.operating.commands.ensemble import free_ports
@@ -24,7 +24,9 @@ ENSEMBLES: Final = ((1, 0, False), (3, 0, False), (5, 0, False), (7, 0, False), 
 DATA: Final = bytes(100)
 
 
-def measure(flavour: Flavour, directory: Path, seconds: float, members_max: int) -> Iterator[Figure]:
+def measure(
+    implementation: Implementation, directory: Path, seconds: float, members_max: int
+) -> Iterator[Figure]:
     """Measure the ensembles that have up to `members_max` members."""
     for voters, observers, observer_masters in ENSEMBLES:
         if voters + observers > members_max:
@@ -33,7 +35,7 @@ def measure(flavour: Flavour, directory: Path, seconds: float, members_max: int)
         name += " at followers" if observer_masters else ""
         config = {"observerMasterPort": str(free_ports([0])[0])} if observer_masters else {}
         count, subdirectory = voters + observers, directory / name.replace(" ", "")
-        with scale_servers(flavour, count, subdirectory, config, observers=observers) as members:
+        with scale_servers(implementation, count, subdirectory, config, observers=observers) as members:
             yield from warm_figures(members, partial(_throughput, name, members, seconds))
 
 

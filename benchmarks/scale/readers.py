@@ -20,7 +20,7 @@ from typing import Final
 from benchmarks.harness.output import Figure
 from benchmarks.harness.servers import (
     START_SECONDS,
-    Flavour,
+    Implementation,
     Member,
     memory_of,
     precise_cpu_seconds,
@@ -43,9 +43,9 @@ REPLY_BYTES: Final[dict[int, int]] = {Op.GET_DATA: 192, Op.SET_DATA: 88}
 """The size of a successful reply, with 100 bytes of data."""
 
 
-def measure(flavour: Flavour, directory: Path, znodes: int) -> Iterator[Figure]:
+def measure(implementation: Implementation, directory: Path, znodes: int) -> Iterator[Figure]:
     """Measure a server with 0 to 3 readers. ZooKeeper has none."""
-    for readers in READERS if flavour == Flavour.COORD else ():
+    for readers in READERS if implementation == Implementation.COORD else ():
         peer_port, election_port = free_ports([0, 0])
         config = {
             "server.1": f"127.0.0.1:{peer_port}:{election_port}",
@@ -53,7 +53,7 @@ def measure(flavour: Flavour, directory: Path, znodes: int) -> Iterator[Figure]:
             "readers": str(readers),
             "tickTime": "60000",
         }
-        with scale_servers(flavour, 1, directory / str(readers), config) as (server,):
+        with scale_servers(implementation, 1, directory / str(readers), config) as (server,):
             processes = [server.pid, *_reader_pids(server, readers)]
             before = [memory_of(pid) for pid in processes]
             with Connection(server.address) as connection:

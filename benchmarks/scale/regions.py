@@ -24,7 +24,7 @@ from types import TracebackType
 from typing import Final, Self
 
 from benchmarks.harness.output import Figure
-from benchmarks.harness.servers import START_SECONDS, Flavour, Member, jvms_of, make_directory
+from benchmarks.harness.servers import START_SECONDS, Implementation, Member, jvms_of, make_directory
 from benchmarks.harness.warm_up import WarmUp
 from benchmarks.harness.wire import Connection, create, four_letter_word, get_data, set_data, sync
 from coord import NodeExists
@@ -140,11 +140,11 @@ WARM_UP_REPETITIONS: Final = 5000
 WARM_UP_WINDOW: Final = 300
 
 
-def measure(flavour: Flavour, directory: Path) -> Iterator[Figure]:
+def measure(implementation: Implementation, directory: Path) -> Iterator[Figure]:
     if missing := missing_requirement():
         raise OSError(f"regions: {missing}")
     with Regions(VOTERS + 1, DELAY_SECONDS) as regions:
-        members = [_member(flavour, directory, regions, number) for number in range(VOTERS + 1)]
+        members = [_member(implementation, directory, regions, number) for number in range(VOTERS + 1)]
         try:
             for member in members:
                 member.start()
@@ -164,8 +164,8 @@ def measure(flavour: Flavour, directory: Path) -> Iterator[Figure]:
     yield from warm_up.figures()
 
 
-def _member(flavour: Flavour, directory: Path, regions: Regions, number: int) -> Member:
-    subdirectory = directory / f"{flavour}{number + 1}"
+def _member(implementation: Implementation, directory: Path, regions: Regions, number: int) -> Member:
+    subdirectory = directory / f"{implementation}{number + 1}"
     keys = {"clientPortAddress": regions.address(number)}
     for index in range(VOTERS + 1):
         role = ":observer" if index == VOTERS else ""
@@ -173,7 +173,7 @@ def _member(flavour: Flavour, directory: Path, regions: Regions, number: int) ->
     if number == VOTERS:
         keys["peerType"] = "observer"
     make_directory(subdirectory, number + 1, PORT, keys)
-    return Member(flavour, subdirectory, PORT, prefix=regions.inside(number))
+    return Member(implementation, subdirectory, PORT, prefix=regions.inside(number))
 
 
 def _run_clients(regions: Regions, *options: str) -> list[tuple[str, dict[str, float]]]:

@@ -19,7 +19,7 @@ import trio
 
 import coord
 from benchmarks.harness.output import Figure
-from benchmarks.harness.servers import Flavour, Member, memory_of, scale_servers
+from benchmarks.harness.servers import Implementation, Member, memory_of, scale_servers
 from benchmarks.harness.wire import (
     CLOSE,
     Connection,
@@ -43,9 +43,9 @@ TIMEOUT_MS: Final = 40_000
 _POSITION_BYTES: Final = 16
 
 
-def children(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
+def children(implementation: Implementation, directory: Path, count: int) -> Iterator[Figure]:
     """Create the children of one znode, and list them."""
-    with scale_servers(flavour, 1, directory) as (server,):
+    with scale_servers(implementation, 1, directory) as (server,):
         yield from warm_figures([server], partial(_children, server, count))
 
 
@@ -59,7 +59,7 @@ def _children(server: Member, count: int) -> Iterator[Figure]:
     yield from _with_reader(
         server, "all names in one reply", lambda connection: connection.call(get_children("/p"))
     )
-    if server.flavour == Flavour.COORD:
+    if server.implementation == Implementation.COORD:
         yield from _with_reader(server, f"all names in pages of {PAGE}", _list_in_pages)
 
 
@@ -119,9 +119,9 @@ def _longest_read(connection: Connection, until: Callable[[], bool]) -> float:
     return longest
 
 
-def ephemerals(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
+def ephemerals(implementation: Implementation, directory: Path, count: int) -> Iterator[Figure]:
     """End a session with many ephemeral znodes, in an ensemble of three."""
-    with scale_servers(flavour, 3, directory) as members:
+    with scale_servers(implementation, 3, directory) as members:
         yield from warm_figures(members, partial(_ephemerals, members, count))
 
 
@@ -138,14 +138,14 @@ def _ephemerals(members: Sequence[Member], count: int) -> Iterator[Figure]:
 
         yield from _with_reader(members[-1], "the session ends", end)
     yield Figure("ephemerals left", "", remaining[0])
-    if members[0].flavour == Flavour.COORD:
+    if members[0].implementation == Implementation.COORD:
         elected = sum(member.log().count("elected to lead") for member in members)
         yield Figure("changes of the leader", "", elected - 1)
 
 
-def locks(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
+def locks(implementation: Implementation, directory: Path, count: int) -> Iterator[Figure]:
     """Hold many locks in one client."""
-    with scale_servers(flavour, 1, directory) as (server,):
+    with scale_servers(implementation, 1, directory) as (server,):
         yield from warm_figures([server], partial(_locks, server, count))
 
 
@@ -180,9 +180,9 @@ async def _hold(server: Member, count: int) -> tuple[float, float, int]:
         return taken - began, time.monotonic() - taken, memory
 
 
-def values(flavour: Flavour, directory: Path, count: int) -> Iterator[Figure]:
+def values(implementation: Implementation, directory: Path, count: int) -> Iterator[Figure]:
     """Write and read values of a megabyte."""
-    with scale_servers(flavour, 1, directory) as (server,):
+    with scale_servers(implementation, 1, directory) as (server,):
         yield from warm_figures([server], partial(_values, server, count))
 
 

@@ -31,7 +31,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.harness.output import Figure
-from benchmarks.harness.servers import Flavour, jvms_of, scale_servers
+from benchmarks.harness.servers import Implementation, jvms_of, scale_servers
 from benchmarks.harness.warm_up import WarmUp
 from benchmarks.harness.wire import (
     HOST,
@@ -224,9 +224,9 @@ def _create_znodes(address: tuple[str, int], watches: int) -> SetWatchesRequest:
 
 
 def storm(
-    flavour: Flavour, directory: Path, size: int, watches: int, writer: bool, members: int
+    implementation: Implementation, directory: Path, size: int, watches: int, writer: bool, members: int
 ) -> Iterable[Figure]:
-    with scale_servers(flavour, members, directory) as servers, ExitStack() as stack:
+    with scale_servers(implementation, members, directory) as servers, ExitStack() as stack:
         server = servers[0]
         addresses = [member.address for member in servers]
         warm_up = WarmUp(jvms_of(servers))
@@ -286,7 +286,9 @@ def main() -> None:
     parser.add_argument("--watches", type=int, default=1, help="how many watches each client restores")
     parser.add_argument("--members", type=int, default=1, help="the size of the ensemble")
     parser.add_argument("--writer", action="store_true", help="saturate the server with transactions")
-    parser.add_argument("--server", action="append", choices=[flavour.value for flavour in Flavour])
+    parser.add_argument(
+        "--server", action="append", choices=[implementation.value for implementation in Implementation]
+    )
     parser.add_argument("--probe", type=int, help=argparse.SUPPRESS)
     parser.add_argument("--write-to", type=int, help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -298,7 +300,7 @@ def main() -> None:
     for name in options.server or ["coord"]:
         with tempfile.TemporaryDirectory() as directory:
             figures = storm(
-                Flavour(name),
+                Implementation(name),
                 Path(directory),
                 options.clients,
                 options.watches,

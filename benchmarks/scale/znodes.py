@@ -22,7 +22,7 @@ from types import TracebackType
 from typing import Final, NamedTuple, Self
 
 from benchmarks.harness.output import Figure
-from benchmarks.harness.servers import START_SECONDS, Flavour, Member, scale_servers
+from benchmarks.harness.servers import START_SECONDS, Implementation, Member, scale_servers
 from benchmarks.harness.wire import Connection, Request, create, create_many, get_data, set_data
 from benchmarks.scale.repetition import warm_figures
 
@@ -39,11 +39,11 @@ _SNAPSHOT_LOGGED: Final = re.compile(r"snapshot written|Snapshot taken in")
 """Matches the line that either server logs when a snapshot is complete."""
 
 
-def measure(flavour: Flavour, directory: Path, znodes: int, seconds: float) -> Iterator[Figure]:
+def measure(implementation: Implementation, directory: Path, znodes: int, seconds: float) -> Iterator[Figure]:
     """The figures, as they are measured."""
-    with scale_servers(flavour, 1, directory / "load", NO_SNAPSHOTS) as (server,):
+    with scale_servers(implementation, 1, directory / "load", NO_SNAPSHOTS) as (server,):
         yield from warm_figures([server], partial(_timed_load, server, znodes, seconds))
-    with scale_servers(flavour, 1, directory / "restarts") as (server,):
+    with scale_servers(implementation, 1, directory / "restarts") as (server,):
         empty = server.memory_bytes()
         with Connection(server.address) as connection:
             _load(connection, znodes)
@@ -139,7 +139,7 @@ def _throttled(happened: Callable[[], bool], deadline: float) -> Callable[[], bo
 
 
 def _pauses(server: Member, when: str, since: float) -> Iterator[Figure]:
-    if server.flavour == Flavour.COORD:
+    if server.implementation == Implementation.COORD:
         longest = max(server.gc_pauses(since, time.monotonic()), default=0.0)
         yield Figure(f"longest pause of the collector ({when})", "ms", longest * 1000)
 

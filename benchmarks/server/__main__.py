@@ -25,7 +25,7 @@ from typing import Final
 
 from benchmarks.harness.java import missing_zookeeper
 from benchmarks.harness.output import machine, versions
-from benchmarks.harness.servers import JAVA_OPTIONS, Flavour
+from benchmarks.harness.servers import JAVA_OPTIONS, Implementation
 from benchmarks.harness.warm_up import describe_shares
 from benchmarks.server.measure import Results, add_load_options, chosen_loads, measure, with_tls
 
@@ -68,11 +68,13 @@ def main(argv: Sequence[str]) -> int:
     return 0
 
 
-def _zookeeper_version(names: Mapping[Flavour, str]) -> str:
+def _zookeeper_version(names: Mapping[Implementation, str]) -> str:
     """The version of Apache ZooKeeper and its Java options; "" if it was not measured."""
-    if Flavour.ZOOKEEPER not in names:
+    if Implementation.ZOOKEEPER not in names:
         return ""
-    return f" ZooKeeper {re.split('[-,]', names[Flavour.ZOOKEEPER])[0]} (java {' '.join(JAVA_OPTIONS)})"
+    return (
+        f" ZooKeeper {re.split('[-,]', names[Implementation.ZOOKEEPER])[0]} (java {' '.join(JAVA_OPTIONS)})"
+    )
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -90,7 +92,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def show(sides: Mapping[Flavour, Results], facts: dict[str, str]) -> None:
+def show(sides: Mapping[Implementation, Results], facts: dict[str, str]) -> None:
     """Print the results: a line for each row, with the figures of the servers side by side."""
     for name, fact in facts.items():
         print(f"{name + ':':10}{fact}")

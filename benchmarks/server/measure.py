@@ -31,7 +31,7 @@ from typing import Final
 import coord
 from benchmarks.harness.java import make_key_store
 from benchmarks.harness.sample import Counters
-from benchmarks.harness.servers import Ensemble, Flavour, Member, installed, jvms_of, side_by_side
+from benchmarks.harness.servers import Ensemble, Implementation, Member, installed, jvms_of, side_by_side
 from benchmarks.harness.warm_up import WarmUp, steady_load
 from benchmarks.harness.wire import HOST, NEW_SESSION, Connection, Session, create, set_data
 
@@ -158,8 +158,8 @@ def run_once(ensemble: Ensemble, generator: LoadGenerator, row: Row) -> dict[str
 
 
 def run_quietly(
-    ensembles: Mapping[Flavour, Ensemble], generator: LoadGenerator, row: Row, tries: int
-) -> dict[Flavour, dict[str, float]]:
+    ensembles: Mapping[Implementation, Ensemble], generator: LoadGenerator, row: Row, tries: int
+) -> dict[Implementation, dict[str, float]]:
     """Run a row on each ensemble, up to `tries` times until other programs are idle. Return the least
     disturbed results."""
     runs = []
@@ -170,7 +170,7 @@ def run_quietly(
     return min(runs, key=_disturbance)
 
 
-def _disturbance(results: Mapping[Flavour, dict[str, float]]) -> float:
+def _disturbance(results: Mapping[Implementation, dict[str, float]]) -> float:
     return max(result["others"] for result in results.values())
 
 
@@ -192,7 +192,7 @@ def _record(side: Results, row: Row, result: Mapping[str, float]) -> None:
 
 
 def measure(
-    kinds: Sequence[Flavour],
+    kinds: Sequence[Implementation],
     members: int,
     rounds: int,
     rows: Sequence[Row],
@@ -200,7 +200,7 @@ def measure(
     tries: int = 1,
     *,
     quick: bool = False,
-) -> tuple[dict[Flavour, Results], dict[Flavour, str]]:
+) -> tuple[dict[Implementation, Results], dict[Implementation, str]]:
     """The results by kind, and the servers' version strings. Raises `OSError` if something fails."""
     sides = {kind: Results() for kind in kinds}
     tls = any(row.tls for row in rows)
@@ -229,8 +229,8 @@ def measure(
 
 
 def _measure_round(
-    sides: Mapping[Flavour, Results],
-    ensembles: Mapping[Flavour, Ensemble],
+    sides: Mapping[Implementation, Results],
+    ensembles: Mapping[Implementation, Ensemble],
     warm_up: WarmUp,
     generator: LoadGenerator,
     rows: Sequence[Row],
@@ -245,7 +245,9 @@ def _measure_round(
             _record(sides[kind], row, result)
             memory[kind] = max(memory[kind], ensembles[kind].memory_bytes())
         if warm_up.is_needed:
-            sides[Flavour.ZOOKEEPER].compiler_shares.setdefault(row.title, []).append(warm_up.shares[-1])
+            sides[Implementation.ZOOKEEPER].compiler_shares.setdefault(row.title, []).append(
+                warm_up.shares[-1]
+            )
     for kind, side in sides.items():
         side.memory_bytes.append(memory[kind])
 
@@ -258,12 +260,12 @@ def add_load_options(parser: argparse.ArgumentParser, *, members: int) -> None:
     parser.add_argument("--alone", action="store_true", help="coord only")
 
 
-def chosen_loads(options: argparse.Namespace) -> tuple[list[Flavour], list[Row]]:
+def chosen_loads(options: argparse.Namespace) -> tuple[list[Implementation], list[Row]]:
     """Return the selected server implementations that are installed, and the selected rows."""
     rows = [row for row in ROWS if options.only in row.title]
     if options.quick:
         rows = [replace(row, operations=row.operations // QUICK) for row in rows]
-    return [Flavour.COORD] if options.alone else installed(), rows
+    return [Implementation.COORD] if options.alone else installed(), rows
 
 
 # -- failover --------------------------------------------------------------------------------------

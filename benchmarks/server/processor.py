@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.harness.output import machine
-from benchmarks.harness.servers import Ensemble, Flavour, side_by_side
+from benchmarks.harness.servers import Ensemble, Implementation, side_by_side
 from benchmarks.server.measure import LoadGenerator, Row, add_load_options, chosen_loads, settle
 
 SAMPLES_PER_SECOND: Final = 997  # a prime, so that sampling does not align with periodic work
@@ -89,7 +89,7 @@ def sample(
     ]
 
 
-def measure(kinds: Sequence[Flavour], members: int, rows: Sequence[Row], *, quick: bool) -> None:
+def measure(kinds: Sequence[Implementation], members: int, rows: Sequence[Row], *, quick: bool) -> None:
     """Print a line for each row and server. Raises `OSError` if something fails."""
     lines = [
         f"{'us/request':20}{'':10}{'total':>9}" + "".join(f"{kind:>9}" for kind in KINDS) + f"{'cores':>8}"

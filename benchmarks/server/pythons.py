@@ -23,7 +23,7 @@ from statistics import median
 from typing import Final
 
 from benchmarks.harness.output import machine
-from benchmarks.harness.servers import Ensemble, Flavour, precise_cpu_seconds
+from benchmarks.harness.servers import Ensemble, Implementation, precise_cpu_seconds
 from benchmarks.harness.wire import HOST, Connection, Request, create, get_data, set_data
 from benchmarks.server.measure import ROWS, Row
 
@@ -42,7 +42,7 @@ class Server:
         """Start the server, or raise `OSError`. It is killed when `stack` is closed."""
         command = (python, "-m", "coord", "serve")
         self._ensemble = stack.enter_context(
-            Ensemble.temporary(Flavour.COORD, 1, config=CONFIG, command=command)
+            Ensemble.temporary(Implementation.COORD, 1, config=CONFIG, command=command)
         )
         port = self._ensemble.members[0].port
         self._sessions = [

@@ -33,7 +33,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from benchmarks.harness.servers import COORD_COMMAND, Ensemble, Flavour, Member
+from benchmarks.harness.servers import COORD_COMMAND, Ensemble, Implementation, Member
 from benchmarks.harness.wire import HOST, Connection, create, sync
 from benchmarks.server.loads import (
     ACL_WRITES,
@@ -120,7 +120,7 @@ def _measure_setup(setup: Setup) -> dict[str, Measured]:
     results = {}
     config = {**CONFIG, **setup.config}
     with (
-        Ensemble.temporary(Flavour.COORD, setup.members, config=config, command=COMMAND) as ensemble,
+        Ensemble.temporary(Implementation.COORD, setup.members, config=config, command=COMMAND) as ensemble,
         ExitStack() as stack,
     ):
         sessions = _sessions(ensemble, stack)
@@ -308,7 +308,9 @@ def _strace(setup: Setup) -> None:
     """Print the system calls of the leader during ROUNDS rounds."""
     config = {**CONFIG, **setup.config}
     with (
-        Ensemble.temporary(Flavour.COORD, setup.members, config=config, command=COORD_COMMAND) as ensemble,
+        Ensemble.temporary(
+            Implementation.COORD, setup.members, config=config, command=COORD_COMMAND
+        ) as ensemble,
         ExitStack() as stack,
     ):
         sessions = _sessions(ensemble, stack)

@@ -26,7 +26,7 @@ from tests.conformance import adapters
 from tests.conformance.adapters import ADAPTERS
 from tests.conformance.base_adapters import Adapter
 from tests.conformance.flavors import FLAVORS
-from tests.support.servers import Flavour, ServerProcess, missing_zookeeper
+from tests.support.servers import Implementation, ServerProcess, missing_zookeeper
 from tests.support.threaded_server import ThreadedServer
 from tests.support.tools import require
 from tests.support.waiting import wait_until
@@ -160,7 +160,9 @@ def ensemble(request, tmp_path_factory):
             hosts = stack.enter_context(ThreadedServer(max_session_timeout=SESSION_SECONDS)).address
         else:
             require(missing_zookeeper())
-            server = ServerProcess(tmp_path_factory.mktemp("zookeeper"), flavour=Flavour.ZOOKEEPER)
+            server = ServerProcess(
+                tmp_path_factory.mktemp("zookeeper"), implementation=Implementation.ZOOKEEPER
+            )
             hosts = stack.enter_context(server).hosts
         yield Ensemble(stack, hosts)
 

@@ -15,7 +15,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from benchmarks.harness.java import JAVA, missing_zookeeper
-from tests.support.servers import HOST, ZOOKEEPER, Flavour, ServerProcess, free_port, java_command
+from tests.support.servers import HOST, ZOOKEEPER, Implementation, ServerProcess, free_port, java_command
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 JETTY = (
@@ -43,15 +43,15 @@ pytestmark = [
 
 
 class AdminServer(ServerProcess):
-    def __init__(self, directory: Path, flavour: Flavour) -> None:
+    def __init__(self, directory: Path, implementation: Implementation) -> None:
         self.admin_port = free_port()
         admin = {"enableServer": "true", "serverPort": str(self.admin_port), "serverAddress": HOST}
         config = {f"admin.{key}": value for key, value in admin.items()}
-        super().__init__(directory, config, flavour=flavour)
+        super().__init__(directory, config, implementation=implementation)
 
     def _command(self) -> list[str]:
         command = super()._command()
-        if self.flavour is Flavour.COORD:
+        if self.implementation is Implementation.COORD:
             return command
         return [*java_command(self.directory, ZOOKEEPER, jars=JETTY), command[-1]]
 
@@ -78,17 +78,17 @@ def shape(value: Any) -> Any:
 
 
 @pytest.fixture(scope="module")
-def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[Flavour, dict[str, Any]]:
+def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[Implementation, dict[str, Any]]:
     """The shape of each command's response, for each server."""
-    found: dict[Flavour, dict[str, Any]] = {}
-    for flavour in Flavour:
-        with AdminServer(tmp_path_factory.mktemp(flavour.value), flavour) as server:
+    found: dict[Implementation, dict[str, Any]] = {}
+    for implementation in Implementation:
+        with AdminServer(tmp_path_factory.mktemp(implementation.value), implementation) as server:
             zk = KazooClient(server.hosts)
             zk.start(WAIT_SECONDS)
             zk.create("/a", ephemeral=True)
             zk.get("/a", watch=cache(lambda event: None))
             names = re.findall(r'<a href="/commands/(\w+)">\1</a>', server.get())
-            found[flavour] = {
+            found[implementation] = {
                 name: shape(json.loads(server.get(f"/{name}"))) for name in names if name not in NEW
             }
             zk.stop()
@@ -96,19 +96,21 @@ def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[Flavour, dict[str,
     return found
 
 
-def test_each_command_is_there(answers: dict[Flavour, dict[str, Any]]) -> None:
-    assert answers[Flavour.ZOOKEEPER].keys() <= answers[Flavour.COORD].keys()
+def test_each_command_is_there(answers: dict[Implementation, dict[str, Any]]) -> None:
+    assert answers[Implementation.ZOOKEEPER].keys() <= answers[Implementation.COORD].keys()
 
 
-def test_fields_have_the_same_names_and_kinds(answers: dict[Flavour, dict[str, Any]]) -> None:
-    ours = answers[Flavour.COORD]
-    theirs = {name: one for name, one in answers[Flavour.ZOOKEEPER].items() if name not in OWN_FIELDS}
+def test_fields_have_the_same_names_and_kinds(answers: dict[Implementation, dict[str, Any]]) -> None:
+    ours = answers[Implementation.COORD]
+    theirs = {name: one for name, one in answers[Implementation.ZOOKEEPER].items() if name not in OWN_FIELDS}
     assert len(theirs) > 15
     assert {name: ours[name] for name in theirs} == theirs
 
 
-def test_monitor_invents_no_names(answers: dict[Flavour, dict[str, Any]]) -> None:
-    new = answers[Flavour.COORD]["monitor"].keys() - answers[Flavour.ZOOKEEPER]["monitor"].keys()
+def test_monitor_invents_no_names(answers: dict[Implementation, dict[str, Any]]) -> None:
+    new = (
+        answers[Implementation.COORD]["monitor"].keys() - answers[Implementation.ZOOKEEPER]["monitor"].keys()
+    )
     assert new == {
         "process_cpu_seconds",
         "feature_level",

@@ -13,7 +13,7 @@ from kazoo.client import KazooClient
 
 from coord.cli.bench.workload import OPERATIONS
 from tests.support.kazoo_client import kazoo_client
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = [
@@ -23,7 +23,9 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    with ServerProcess(tmp_path_factory.mktemp("zookeeper"), flavour=Flavour.ZOOKEEPER) as process:
+    with ServerProcess(
+        tmp_path_factory.mktemp("zookeeper"), implementation=Implementation.ZOOKEEPER
+    ) as process:
         yield process
 
 

@@ -13,7 +13,7 @@ from coord import Client
 from coord.recipes.kafka.records import state_path
 from recipes import Cache, TopicPartition, Topics, TopicsView
 from tests.support.proxy import open_proxy
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import time_limit
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, end_session, until_led
 
@@ -22,7 +22,9 @@ pytestmark = pytest.mark.java
 
 @pytest.fixture(scope="module")
 def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    with ServerProcess(tmp_path_factory.mktemp("zookeeper"), flavour=Flavour.ZOOKEEPER) as server:
+    with ServerProcess(
+        tmp_path_factory.mktemp("zookeeper"), implementation=Implementation.ZOOKEEPER
+    ) as server:
         yield server
 
 

@@ -12,7 +12,7 @@ from coord import NoAuth
 from coord.wire.records import Op
 from recipes import Lock
 from tests.support.proxy import open_proxy
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import until
 from tests.unit.recipes.base.test_container_parent import BLOCKS, NO_CHILDREN, use
 from tests.unit.recipes.faults import cancel_everywhere
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.java
 def zookeeper(tmp_path_factory):
     directory, properties = tmp_path_factory.mktemp("zookeeper"), {"znode.container.checkIntervalMs": "200"}
     properties["znode.container.maxPerMinute"] = "1000000"
-    with ServerProcess(directory, flavour=Flavour.ZOOKEEPER, properties=properties) as server:
+    with ServerProcess(directory, implementation=Implementation.ZOOKEEPER, properties=properties) as server:
         yield server
 
 

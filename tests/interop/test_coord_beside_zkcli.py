@@ -17,7 +17,7 @@ import pytest
 
 from coord.__main__ import main
 from tests.integration.cli.many import create_many
-from tests.support.servers import Flavour, ServerProcess, java_command
+from tests.support.servers import Implementation, ServerProcess, java_command
 from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [
@@ -65,13 +65,13 @@ MARK = "stat [-w] path\n"
 
 
 @pytest.fixture(scope="module")
-def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[Flavour, ServerProcess]]:
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[Implementation, ServerProcess]]:
     with ExitStack() as stack:
         yield {
-            flavour: stack.enter_context(
-                ServerProcess(tmp_path_factory.mktemp(flavour.value), flavour=flavour)
+            implementation: stack.enter_context(
+                ServerProcess(tmp_path_factory.mktemp(implementation.value), implementation=implementation)
             )
-            for flavour in Flavour
+            for implementation in Implementation
         }
 
 
@@ -113,11 +113,11 @@ def blotted(answer: str) -> str:
     return re.sub(r"(?m)^(\wZxid|.time) = .*$", r"\1 = #", answer)
 
 
-@pytest.mark.parametrize("flavour", Flavour)
+@pytest.mark.parametrize("implementation", Implementation)
 def test_the_same_commands_print_the_same(
-    servers: dict[Flavour, ServerProcess], flavour: Flavour, coord: Coord
+    servers: dict[Implementation, ServerProcess], implementation: Implementation, coord: Coord
 ) -> None:
-    server = servers[flavour]
+    server = servers[implementation]
     for line in PREPARED:
         coord(server, line)
     ours = [plainly(coord(server, line)) for line in READING]
@@ -133,9 +133,9 @@ def test_the_same_commands_print_the_same(
 
 
 def test_an_export_goes_from_one_server_to_the_other_and_back(
-    servers: dict[Flavour, ServerProcess], tmp_path: Path, coord: Coord
+    servers: dict[Implementation, ServerProcess], tmp_path: Path, coord: Coord
 ) -> None:
-    apache, ours = servers[Flavour.ZOOKEEPER], servers[Flavour.COORD]
+    apache, ours = servers[Implementation.ZOOKEEPER], servers[Implementation.COORD]
     for line in (
         "create /x data",
         "create /x/b",
@@ -155,9 +155,9 @@ def test_an_export_goes_from_one_server_to_the_other_and_back(
 
 @pytest.mark.nightly
 def test_thousands_go_to_apache_zookeeper_and_are_deleted_there(
-    servers: dict[Flavour, ServerProcess], tmp_path: Path, coord: Coord
+    servers: dict[Implementation, ServerProcess], tmp_path: Path, coord: Coord
 ) -> None:
-    apache, ours = servers[Flavour.ZOOKEEPER], servers[Flavour.COORD]
+    apache, ours = servers[Implementation.ZOOKEEPER], servers[Implementation.COORD]
     paths = create_many(ours.hosts, "/many", 3000, b"x" * 100)
     file = tmp_path / "many"
     coord(ours, f"export -o {file} /many")

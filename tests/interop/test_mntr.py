@@ -11,7 +11,7 @@ from coord.operating.monitoring.four_letter_words import respond_to
 from coord.operating.monitoring.server_view import ServerView
 from coord.wire.server_status import parse_mntr
 from tests.support.rawclient import four_letters
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.unit.replica.member import Member
 
 OWN = {
@@ -37,7 +37,7 @@ def type_of(text: str) -> str:
 def test_names_and_types_are_zookeepers(tmp_path: Path) -> None:
     member = Member(four_letter_whitelist=frozenset("*"))
     ours = parse_mntr(respond_to("mntr", ServerView(member.replica)))
-    with ServerProcess(tmp_path, flavour=Flavour.ZOOKEEPER) as server:
+    with ServerProcess(tmp_path, implementation=Implementation.ZOOKEEPER) as server:
         theirs = parse_mntr(four_letters(server.port, b"mntr").decode())
     assert ours.keys() - theirs.keys() <= OWN | NEWER
     assert {

@@ -8,7 +8,7 @@ import trio
 import coord
 from coord.internal.tasks import background_task
 from recipes import CURATOR, MemberNameTaken, Party
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import time_limit
 from tests.unit.recipes.dead_sessions import claim_and_crash
 
@@ -20,7 +20,7 @@ TAKEOVER_SECONDS = 2 * TIMEOUT + 5
 
 @pytest.fixture
 def zookeeper(tmp_path):
-    with ServerProcess(tmp_path, flavour=Flavour.ZOOKEEPER) as server:
+    with ServerProcess(tmp_path, implementation=Implementation.ZOOKEEPER) as server:
         yield server
 
 

@@ -16,7 +16,7 @@ from tests.conformance.adapters import ADAPTERS
 from tests.interop.takeover.zookeeper_process import ZooKeeperProcess
 from tests.support.brief_actor import BriefActor
 from tests.support.recording import Recorder
-from tests.support.servers import Flavour
+from tests.support.servers import Implementation
 from tests.support.tools import missing_program, require
 from tests.support.waiting import time_limit, until
 
@@ -38,7 +38,7 @@ def running_zookeeper(version, directory):
         jars = trio.run(fetch_jars, f"zookeeper-{version}", pom)
     except JarsMissing as error:
         require(str(error))
-    process = ZooKeeperProcess(directory, flavour=Flavour.ZOOKEEPER)
+    process = ZooKeeperProcess(directory, implementation=Implementation.ZOOKEEPER)
     process.classpath = f"{jars}/*"
     with process:
         yield process

@@ -10,7 +10,7 @@ from kazoo.client import KazooClient
 import coord
 from coord.client.compound_operations import owner_names
 from tests.support.kazoo_client import kazoo_client
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 
 
 class Disconnects(coord.Observer):
@@ -27,7 +27,10 @@ def address_of(kazoo: KazooClient) -> str:
 
 
 async def test_a_kazoo_client_is_named_by_its_address(tmp_path: Path) -> None:
-    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server, kazoo_client(server.hosts) as kazoo:
+    with (
+        ServerProcess(tmp_path, implementation=Implementation.COORD) as server,
+        kazoo_client(server.hosts) as kazoo,
+    ):
         lock = kazoo.Lock("/lock")
         async with coord.connect(server.hosts) as zk:
             with lock:
@@ -36,7 +39,7 @@ async def test_a_kazoo_client_is_named_by_its_address(tmp_path: Path) -> None:
 
 @pytest.mark.java
 async def test_zookeeper_ignores_the_name_and_the_query(tmp_path: Path) -> None:
-    with ServerProcess(tmp_path, flavour=Flavour.ZOOKEEPER) as server:
+    with ServerProcess(tmp_path, implementation=Implementation.ZOOKEEPER) as server:
         observer = Disconnects()
         async with coord.connect(server.hosts, timeout=30, observer=observer) as zk:
             await zk.create("/lock", ephemeral=True)

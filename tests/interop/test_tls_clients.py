@@ -20,7 +20,7 @@ from coord.security.tls_settings import TlsSettings
 from tests.interop.curator.driver import Jvm, check_shared_lock, needs_curator
 from tests.interop.test_c_client import CLI, MISSING_CLI
 from tests.support.certificates import Authority
-from tests.support.servers import Flavour, ServerProcess, free_port, java_command
+from tests.support.servers import Implementation, ServerProcess, free_port, java_command
 from tests.support.tools import require
 from tests.support.waiting import WAIT_SECONDS
 
@@ -52,7 +52,7 @@ def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secure]:
         "ssl.keyStore.location": str(authority.issue("localhost", "127.0.0.1")),
         "ssl.trustStore.location": str(authority.file),
     }
-    with ServerProcess(directory, config, flavour=Flavour.COORD):
+    with ServerProcess(directory, config, implementation=Implementation.COORD):
         yield Secure(port, authority, authority.issue(common_name="ann", organization="Example"))
 
 

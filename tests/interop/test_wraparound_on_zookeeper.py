@@ -11,7 +11,7 @@ from coord.limits import SEQUENCE_MAX
 from coord.operating.takeover.zookeeper_files import export_state
 from coord.testing import embedded_server
 from recipes import Lock, Queue
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import WAIT_SECONDS, time_limit
 
 pytestmark = [pytest.mark.java, pytest.mark.slow]
@@ -38,7 +38,7 @@ async def export_old_znodes(directory):
 def hosts(tmp_path_factory):
     directory = tmp_path_factory.mktemp("zookeeper")
     trio.run(export_old_znodes, directory / "data")
-    with ServerProcess(directory, flavour=Flavour.ZOOKEEPER) as server:
+    with ServerProcess(directory, implementation=Implementation.ZOOKEEPER) as server:
         yield server.hosts
 
 

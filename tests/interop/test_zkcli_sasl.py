@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.kerberos_realm import BOB, SERVER, kerberos_realm
-from tests.support.servers import Flavour, ServerProcess, java_command
+from tests.support.servers import Implementation, ServerProcess, java_command
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS
 
@@ -28,7 +28,7 @@ def who_am_i(directory: Path, jaas: str, *properties: str) -> str:
     option = f"java.security.auth.login.config={file}"
     provider = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
     config = provider | dict([option.split("=", 1)])
-    with ServerProcess(directory / "coord", config, flavour=Flavour.COORD) as server:
+    with ServerProcess(directory / "coord", config, implementation=Implementation.COORD) as server:
         command = java_command(directory, "org.apache.zookeeper.ZooKeeperMain", f"-D{option}", *properties)
         ran = subprocess.run(
             [*command, "-server", f"localhost:{server.port}", "whoami"],

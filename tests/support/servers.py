@@ -6,9 +6,9 @@ Synopsis::
         server.hosts  # "127.0.0.1:40123"
         server.kill()  # SIGKILL; start() or restart() brings it back on the same port and data
 
-`start` returns once a session could be opened, not when the port is open. The flavour is coord's unless the
-environment says ``COORD_TEST_ZOOKEEPER=1`` or the caller names one: the same tests then run against Apache
-ZooKeeper, which is how the tests themselves are checked. Output goes to ``server.log`` in the directory.
+`start` returns once a session could be opened, not when the port is open. The implementation is coord unless
+the environment says ``COORD_TEST_ZOOKEEPER=1`` or the caller names one: the same tests then run against
+Apache ZooKeeper, which checks the tests themselves. Output goes to ``server.log`` in the directory.
 
 coord's server is forked from a process that has already imported it (see `forking`). Tests of startup,
 imports and signals pass ``forked=False``. A test that changes the environment always gets a new interpreter.
@@ -35,7 +35,7 @@ from typing import Self
 
 import benchmarks.harness.java
 from benchmarks.harness.java import ZOOKEEPER, missing_zookeeper
-from benchmarks.harness.servers import Flavour
+from benchmarks.harness.servers import Implementation
 from benchmarks.harness.wire import serves
 from coord.internal.system.sockets import allow_rebinding
 from coord.operating.commands.ensemble import NON_EPHEMERAL_PORTS
@@ -49,14 +49,14 @@ KILL_SIGNAL = signal.SIGTERM if sys.platform == "win32" else signal.SIGKILL
 FAST_STARTUP_OPTIONS = ("-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto")
 
 
-def chosen_flavour() -> Flavour:
+def chosen_implementation() -> Implementation:
     """Which server the tests run against, as the environment chooses."""
-    return Flavour.ZOOKEEPER if os.environ.get("COORD_TEST_ZOOKEEPER") == "1" else Flavour.COORD
+    return Implementation.ZOOKEEPER if os.environ.get("COORD_TEST_ZOOKEEPER") == "1" else Implementation.COORD
 
 
 def skip_if_server_missing() -> None:
     """Skip the test if it should run against Apache ZooKeeper, and that is not installed."""
-    if chosen_flavour() is Flavour.ZOOKEEPER:
+    if chosen_implementation() is Implementation.ZOOKEEPER:
         require(missing_zookeeper())
 
 
@@ -138,7 +138,7 @@ class ServerProcess:
         directory: Path,
         config: Mapping[str, str] | None = None,
         *,
-        flavour: Flavour | None = None,
+        implementation: Implementation | None = None,
         properties: Mapping[str, str] | None = None,
         text: str | None = None,
         forked: bool = True,
@@ -146,7 +146,7 @@ class ServerProcess:
         """`config` adds to (or overrides) the keys of zoo.cfg; `properties` are those that Apache ZooKeeper
         reads from Java's system properties only (without "zookeeper."); coord gets them in zoo.cfg. `text` is
         all of zoo.cfg, instead."""
-        self.flavour = flavour or chosen_flavour()
+        self.implementation = implementation or chosen_implementation()
         self.directory = directory
         self.directory.mkdir(parents=True, exist_ok=True)
         self.port = free_port()
@@ -154,7 +154,7 @@ class ServerProcess:
         self.log = directory / "server.log"
         self.process: subprocess.Popen[bytes] | ForkedProcess | None = None
         self.started_in = 0.0
-        self._forked = forked and self.flavour is Flavour.COORD
+        self._forked = forked and self.implementation is Implementation.COORD
         self._text = text
         self._properties = dict(properties or {})
         self.config = {
@@ -193,7 +193,9 @@ class ServerProcess:
             wait_until(is_ready, interval=0.02)
         except AssertionError:
             self.kill()
-            raise RuntimeError(f"the {self.flavour.value} server did not start:\n{self.tail()}") from None
+            raise RuntimeError(
+                f"the {self.implementation.value} server did not start:\n{self.tail()}"
+            ) from None
         self.started_in = time.monotonic() - began
         return self
 
@@ -249,17 +251,19 @@ class ServerProcess:
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
-            raise RuntimeError(f"the {self.flavour.value} server did not stop:\n{self.tail()}") from None
+            raise RuntimeError(
+                f"the {self.implementation.value} server did not stop:\n{self.tail()}"
+            ) from None
 
     def _command(self) -> list[str]:
         lines = dict(self.config)
-        if self.flavour is Flavour.COORD:
+        if self.implementation is Implementation.COORD:
             lines |= self._properties
         path = self.directory / "zoo.cfg"
         text = "".join(f"{key}={value}\n" for key, value in lines.items())
         path.write_text(text if self._text is None else self._text)
         (self.directory / "data").mkdir(exist_ok=True)
-        if self.flavour is Flavour.COORD:
+        if self.implementation is Implementation.COORD:
             return [sys.executable, "-m", "coord", "serve", str(path)]
         # Most property names begin with "zookeeper.", but a few do not.
         properties = [

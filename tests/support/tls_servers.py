@@ -28,7 +28,7 @@ import trio
 
 from benchmarks.harness.java import JAVA
 from tests.support.certificates import Authority
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS
 
 NETTY: Final = (
@@ -109,7 +109,7 @@ class SecureZooKeeper(ServerProcess):
             "ssl.keyStore.location": str(authority.issue(HOST, "localhost")),
             "ssl.trustStore.location": str(authority.file),
         }
-        super().__init__(directory, settings | config, flavour=Flavour.ZOOKEEPER)
+        super().__init__(directory, settings | config, implementation=Implementation.ZOOKEEPER)
 
     def _command(self) -> list[str]:
         command = super()._command()

@@ -19,7 +19,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.support.servers import Flavour, chosen_flavour
+from tests.support.servers import Implementation, chosen_implementation
 
 Result = TypeVar("Result")
 
@@ -35,7 +35,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     """Choose the clock of an async test that does not choose its own runner."""
     if not needs_runner(item):
         return
-    if chosen_flavour() is Flavour.ZOOKEEPER:
+    if chosen_implementation() is Implementation.ZOOKEEPER:
         if "autojump_clock" not in item.fixturenames:
             return
         if "zookeeper" in item.fixturenames:

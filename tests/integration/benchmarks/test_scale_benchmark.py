@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.harness.output import Figure, print_table
-from benchmarks.harness.servers import Flavour, scale_servers
+from benchmarks.harness.servers import Implementation, scale_servers
 from benchmarks.harness.wire import Connection, ServerError, create, get_data
 from benchmarks.scale import __main__ as scale
 from benchmarks.scale import sizes
@@ -61,7 +61,7 @@ def test_the_snapshots_of_zookeeper_are_noticed(capsys: pytest.CaptureFixture[st
 
 @pytest.mark.slow
 def test_failed_work_has_no_duration(tmp_path: Path) -> None:
-    with scale_servers(Flavour.COORD, 1, tmp_path) as (server,):
+    with scale_servers(Implementation.COORD, 1, tmp_path) as (server,):
         with Connection(server.address) as connection:
             connection.call(create("/r"))
         figures = sizes._with_reader(server, "a read", lambda connection: connection.call(get_data("/none")))

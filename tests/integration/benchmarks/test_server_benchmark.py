@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.__main__ import SELECTION
-from benchmarks.harness.servers import Ensemble, Flavour
+from benchmarks.harness.servers import Ensemble, Implementation
 from benchmarks.server import __main__ as server
 from benchmarks.server.measure import ROWS, LoadGenerator, measure, with_tls
 from tests.support.tools import missing_program
@@ -22,9 +22,9 @@ TINY = [dataclasses.replace(row, operations=2 * row.connections * row.outstandin
 @pytest.mark.nightly
 @pytest.mark.needs(missing_program("cc"))
 def test_every_row_is_measured_and_printed(capsys: pytest.CaptureFixture[str]) -> None:
-    sides, names = measure([Flavour.COORD], 3, 1, TINY, kills=1)
-    side = sides[Flavour.COORD]
-    assert "coord" in names[Flavour.COORD]
+    sides, names = measure([Implementation.COORD], 3, 1, TINY, kills=1)
+    side = sides[Implementation.COORD]
+    assert "coord" in names[Implementation.COORD]
     for figure in (side.rates, side.p50_us, side.p99_us, side.cpu_us):
         assert list(figure) == [row.title for row in ROWS]
     assert all(values[0] > 0 for values in side.rates.values())
@@ -45,8 +45,8 @@ def test_the_results_are_written_as_json(tmp_path: Path, capsys: pytest.CaptureF
     assert server.main([*words, "--json", str(file)]) == 0
     data = json.loads(file.read_text())
     assert data["command"] == " ".join(["python -m benchmarks.server", *words, "--json", str(file)])
-    assert list(data["sides"]) == [Flavour.COORD]
-    assert list(data["sides"][Flavour.COORD]["rates"]) == ["reads 1x1"]
+    assert list(data["sides"]) == [Implementation.COORD]
+    assert list(data["sides"][Implementation.COORD]["rates"]) == ["reads 1x1"]
     assert data["machine"] in capsys.readouterr().out
 
 
@@ -56,9 +56,9 @@ def test_the_results_are_written_as_json(tmp_path: Path, capsys: pytest.CaptureF
 @pytest.mark.needs("" if Path("/usr/include/openssl/ssl.h").exists() else "OpenSSL's headers are missing")
 def test_the_same_load_runs_with_tls() -> None:
     tiny = with_tls(TINY[:3])
-    sides, _ = measure([Flavour.COORD], 1, 1, tiny, kills=0)
-    assert list(sides[Flavour.COORD].rates) == [row.title for row in tiny]
-    assert list(sides[Flavour.COORD].rates)[:2] == ["reads 1x1", "reads 1x1, TLS"]
+    sides, _ = measure([Implementation.COORD], 1, 1, tiny, kills=0)
+    assert list(sides[Implementation.COORD].rates) == [row.title for row in tiny]
+    assert list(sides[Implementation.COORD].rates)[:2] == ["reads 1x1", "reads 1x1, TLS"]
 
 
 @pytest.mark.slow
@@ -82,7 +82,7 @@ def test_without_a_compiler_there_is_an_error_message(
 def test_without_java_zookeeper_is_not_measured(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
     with pytest.raises(OSError, match="java is not installed"):
-        Ensemble(Flavour.ZOOKEEPER, 1, tmp_path)
+        Ensemble(Implementation.ZOOKEEPER, 1, tmp_path)
 
 
 @pytest.mark.slow
@@ -90,7 +90,7 @@ def test_if_a_server_ends_by_itself_the_error_has_the_last_line_of_its_log() -> 
     config = {"tickTime": "no number"}
     with (
         pytest.raises(OSError, match=r"does not serve: .*tickTime"),
-        Ensemble.temporary(Flavour.COORD, 1, config=config),
+        Ensemble.temporary(Implementation.COORD, 1, config=config),
     ):
         pass
 

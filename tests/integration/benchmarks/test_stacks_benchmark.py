@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from benchmarks.harness.delay import delayed
-from benchmarks.harness.servers import Flavour
+from benchmarks.harness.servers import Implementation
 from benchmarks.harness.wire import HOST
 from benchmarks.recipes import stacks
 
@@ -33,12 +33,14 @@ def test_the_relay_delays_both_directions_and_keeps_the_order() -> None:
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("flavour", [Flavour.COORD, pytest.param(Flavour.ZOOKEEPER, marks=pytest.mark.java)])
-def test_every_row_is_measured(flavour: Flavour) -> None:
+@pytest.mark.parametrize(
+    "implementation", [Implementation.COORD, pytest.param(Implementation.ZOOKEEPER, marks=pytest.mark.java)]
+)
+def test_every_row_is_measured(implementation: Implementation) -> None:
     with ExitStack() as exit_stack:
-        stack = stacks.Stack(flavour, 0.5, exit_stack, quick=True)
+        stack = stacks.Stack(implementation, 0.5, exit_stack, quick=True)
         stack.measure_round()
     rates = {figure.name: figure.value for figure in stack.medians()}
-    assert len(rates) == 2 * len(stacks.WORKLOADS) + (2 if flavour is Flavour.COORD else 1)
+    assert len(rates) == 2 * len(stacks.WORKLOADS) + (2 if implementation is Implementation.COORD else 1)
     assert min(rates.values()) > 0
     assert rates["one path, 2 ms away"] <= 1000 / stacks.ROUND_TRIP_MS

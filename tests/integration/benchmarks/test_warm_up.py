@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from benchmarks.harness.servers import Ensemble, Flavour, jvms_of
+from benchmarks.harness.servers import Ensemble, Implementation, jvms_of
 from benchmarks.harness.warm_up import COMPILER_SHARE_MAX, ColdJVMError, WarmUp, steady_load
 from benchmarks.harness.wire import Connection, create
 from coord import blocking
@@ -98,17 +98,19 @@ def test_a_quick_run_accepts_a_cold_jvm_but_records_no_share(jvm) -> None:
 
 @pytest.mark.java
 def test_a_zookeeper_that_has_just_started_is_refused() -> None:
-    with Ensemble.temporary(Flavour.ZOOKEEPER, 1) as ensemble:
+    with Ensemble.temporary(Implementation.ZOOKEEPER, 1) as ensemble:
         warm_up = WarmUp(jvms_of(ensemble.members), timeout=0)
         with pytest.raises(ColdJVMError, match="still used"):
             repeat(warm_up.until_valid(), lambda: steady_load(ensemble.addresses))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flavour", [Flavour.COORD, pytest.param(Flavour.ZOOKEEPER, marks=pytest.mark.java)])
-def test_a_repetition_finds_an_empty_tree(flavour) -> None:
+@pytest.mark.parametrize(
+    "implementation", [Implementation.COORD, pytest.param(Implementation.ZOOKEEPER, marks=pytest.mark.java)]
+)
+def test_a_repetition_finds_an_empty_tree(implementation) -> None:
     paths = ["/a", *(f"/a/{number}" for number in range(250)), "/a/7/b", "/a/7/b/c", "/d"]
-    with Ensemble.temporary(flavour, 1) as ensemble:
+    with Ensemble.temporary(implementation, 1) as ensemble:
         with Connection(ensemble.addresses[0]) as connection:
             connection.send([create(path) for path in paths])
             connection.replies(len(paths))
@@ -120,7 +122,7 @@ def test_a_repetition_finds_an_empty_tree(flavour) -> None:
 
 @pytest.mark.slow
 def test_a_lone_client_uses_a_follower() -> None:
-    with Ensemble.temporary(Flavour.COORD, 3) as ensemble:
+    with Ensemble.temporary(Implementation.COORD, 3) as ensemble:
         leader = ensemble.leader()
         ensemble.members.sort(key=lambda member: member is not leader)
         hosts = ensemble.followers_first().split(",")

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.harness.servers import Ensemble, Flavour
+from benchmarks.harness.servers import Ensemble, Implementation
 from benchmarks.harness.wire import serves
 from benchmarks.server import work
 from benchmarks.server.work import (
@@ -70,7 +70,7 @@ def test_caches_and_acls_cost_no_more_than_expected() -> None:
 @pytest.mark.slow
 def test_members_that_are_polled_during_startup_find_each_other(tmp_path: Path) -> None:
     """Each connection arrives before a lingering member would yield to trio, which runs its handshakes."""
-    ensemble = Ensemble(Flavour.COORD, 3, tmp_path, config=work.CONFIG, command=work.COMMAND)
+    ensemble = Ensemble(Implementation.COORD, 3, tmp_path, config=work.CONFIG, command=work.COMMAND)
 
     def all_serve() -> bool:
         answers = [serves(member.port) for member in ensemble.members]

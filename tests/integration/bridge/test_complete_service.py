@@ -18,7 +18,7 @@ import pytest
 
 from coord.blocking import Client, Queue, connect
 from tests.repository.docs.documents import ROOT, blocks
-from tests.support.servers import Flavour, ServerProcess, free_port
+from tests.support.servers import Implementation, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.slow
@@ -118,7 +118,7 @@ class Service:
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[ServerProcess]:
-    with ServerProcess(tmp_path / "server", flavour=Flavour.COORD) as server:
+    with ServerProcess(tmp_path / "server", implementation=Implementation.COORD) as server:
         yield server
 
 

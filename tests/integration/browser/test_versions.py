@@ -7,12 +7,12 @@ from typing import Any
 
 from coord import blocking
 from tests.integration.browser.console_thread import console_in_thread, expect
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 
 
 def test_an_earlier_version_comes_back(page: Any, tmp_path: Path) -> None:
     with (
-        ServerProcess(tmp_path, flavour=Flavour.COORD) as server,
+        ServerProcess(tmp_path, implementation=Implementation.COORD) as server,
         console_in_thread(server.hosts, writable=True, archives=[tmp_path / "data"]) as address,
         blocking.connect(server.hosts) as zk,
     ):

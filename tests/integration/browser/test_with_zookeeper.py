@@ -10,13 +10,13 @@ import pytest
 from coord import blocking
 from tests.integration.browser import test_editor, test_tree
 from tests.integration.browser.console_thread import console_in_thread, expect
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 
 
 @pytest.mark.java
 def test_it_shows_and_changes_znodes(page: Any, tmp_path: Path) -> None:
     with (
-        ServerProcess(tmp_path, flavour=Flavour.ZOOKEEPER) as server,
+        ServerProcess(tmp_path, implementation=Implementation.ZOOKEEPER) as server,
         console_in_thread(server.hosts, writable=True) as address,
         blocking.connect(server.hosts) as zk,
     ):

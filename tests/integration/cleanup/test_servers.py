@@ -13,12 +13,12 @@ from coord import TlsSettings, blocking
 from tests.integration.cleanup.programs import LONG_SESSIONS, TIMEOUT, stop
 from tests.support.certificates import Authority
 from tests.support.ensemble.processes import EnsembleProcesses
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, until, wait_until
 
 pytestmark = pytest.mark.slow
 
-FLAVORS = [Flavour.COORD, pytest.param(Flavour.ZOOKEEPER, marks=pytest.mark.java)]
+FLAVORS = [Implementation.COORD, pytest.param(Implementation.ZOOKEEPER, marks=pytest.mark.java)]
 
 
 def kill_and_check(programs, holder, hosts, **options):
@@ -31,7 +31,7 @@ def kill_and_check(programs, holder, hosts, **options):
 
 @pytest.mark.parametrize("flavor", FLAVORS)
 def test_a_server_that_is_down_at_the_crash_closes_the_session_later(flavor, programs, tmp_path):
-    with ServerProcess(tmp_path / "server", LONG_SESSIONS, flavour=flavor) as server:
+    with ServerProcess(tmp_path / "server", LONG_SESSIONS, implementation=flavor) as server:
         holder = programs.start(server.hosts, "hold('/a'); hold('/kept', end_with_process=False)")
         server.kill()
         holder.kill()
@@ -117,7 +117,7 @@ def test_mutual_tls_with_relative_paths(programs, tmp_path):
         "ssl.trustStore.location": str(authority.file),
     }
     certificate = authority.issue()
-    with ServerProcess(tmp_path / "server", LONG_SESSIONS | config, flavour=Flavour.COORD):
+    with ServerProcess(tmp_path / "server", LONG_SESSIONS | config, implementation=Implementation.COORD):
         tls = f"coord.TlsSettings.from_files(ca={authority.file.name!r}, cert={certificate.name!r})"
         holder = programs.start(f"{HOST}:{port}", f"hold('/a', tls={tls})")
         kill_and_check(
@@ -135,14 +135,14 @@ def test_a_server_that_requires_sasl(flavor, programs, tmp_path):
     config = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
     properties = {"java.security.auth.login.config": str(jaas)}
     config |= LONG_SESSIONS | {"sessionRequireClientSASLAuth": "true"}
-    with ServerProcess(tmp_path / "server", config, flavour=flavor, properties=properties) as server:
+    with ServerProcess(tmp_path / "server", config, implementation=flavor, properties=properties) as server:
         holder = programs.start(server.hosts, "hold('/a', sasl=('ann', 'pw'))")
         kill_and_check(programs, holder, server.hosts, sasl=("ann", "pw"))
 
 
 def test_it_follows_added_credentials(programs, tmp_path):
     config = LONG_SESSIONS | {"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest"}
-    with ServerProcess(tmp_path / "server", config, flavour=Flavour.COORD) as server:
+    with ServerProcess(tmp_path / "server", config, implementation=Implementation.COORD) as server:
         code = """
             zk = blocking.connect(hosts, **OPTIONS).start()
             zk.add_auth("digest", "ann:secret")

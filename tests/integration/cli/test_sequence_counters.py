@@ -13,7 +13,7 @@ import pytest
 from coord import ACL, Id, Perms, blocking
 from coord.__main__ import main
 from tests.integration.cli.results import Coord, Refused
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 
 OPEN = [{"scheme": "world", "id": "anyone", "perms": "cdrwa"}]
 
@@ -63,7 +63,10 @@ def test_a_copy_continues_the_sequence(zk: Any, server: str, root: str, tmp_path
 
 @pytest.mark.java
 def test_a_copy_continues_the_sequence_on_zookeeper(root: str, tmp_path: Path) -> None:
-    with ServerProcess(tmp_path, flavour=Flavour.ZOOKEEPER) as server, blocking.connect(server.hosts) as zk:
+    with (
+        ServerProcess(tmp_path, implementation=Implementation.ZOOKEEPER) as server,
+        blocking.connect(server.hosts) as zk,
+    ):
         check_copy(zk, server.hosts, root, tmp_path / "export", "json")
 
 

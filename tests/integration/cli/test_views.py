@@ -46,7 +46,7 @@ from recipes import (
 from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.results import Coord
 from tests.integration.cli.terminal import CTRL_C, Terminal
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 
@@ -434,7 +434,7 @@ def test_ctrl_c_leaves_the_terminal_as_it_was(server: str) -> None:
 @pytest.mark.java
 def test_apache_zookeepers_answers_are_read(tmp_path: Path) -> None:
     with ServerProcess(
-        tmp_path, {"4lw.commands.whitelist": "srvr,mntr"}, flavour=Flavour.ZOOKEEPER
+        tmp_path, {"4lw.commands.whitelist": "srvr,mntr"}, implementation=Implementation.ZOOKEEPER
     ) as server:
         command = [sys.executable, "-m", "coord", "--server", server.hosts, "--json", "top", "--once"]
         told = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)

@@ -18,7 +18,7 @@ from coord.wire.server_status import parse_status
 from recipes import Lock
 from tests.support.ensemble.processes import EnsembleProcesses
 from tests.support.forwarding import Direction, forward, listen
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port
 from tests.support.waiting import time_limit, until, wait_until
 
 CLIENTS = 12
@@ -81,7 +81,7 @@ def zookeeper_ensemble(directory):
     config |= {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
     members = []
     for number in (1, 2, 3):
-        member = ZooKeeperMember(directory / str(number), config, flavour=Flavour.ZOOKEEPER)
+        member = ZooKeeperMember(directory / str(number), config, implementation=Implementation.ZOOKEEPER)
         (member.directory / "data").mkdir()
         (member.directory / "data" / "myid").write_text(str(number))
         members.append(member)

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = pytest.mark.slow
@@ -36,7 +36,7 @@ with connect(sys.argv[1], timeout=40) as zk:
 
 
 def test_a_client_recovers_when_descriptors_are_free_again(tmp_path):
-    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server:
+    with ServerProcess(tmp_path, implementation=Implementation.COORD) as server:
         hosts = f"localhost:{server.port},127.0.0.1:{server.port}"
         command = [sys.executable, "-c", PROGRAM, hosts, str(WAIT_SECONDS)]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:

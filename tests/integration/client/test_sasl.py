@@ -9,7 +9,7 @@ import trio
 
 import coord
 from coord.errors import AuthFailed
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 
 
 @pytest.mark.java
@@ -24,7 +24,7 @@ async def test_apache_zookeeper_accepts_only_valid_credentials(tmp_path: Path) -
     config = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
     properties = {"java.security.auth.login.config": str(jaas)}
     with ServerProcess(
-        tmp_path / "server", config, flavour=Flavour.ZOOKEEPER, properties=properties
+        tmp_path / "server", config, implementation=Implementation.ZOOKEEPER, properties=properties
     ) as running:
         async with coord.connect(running.hosts, sasl=("zoë", "gehéim")) as zk:
             assert coord.Id("sasl", "zoë") in await zk.who_am_i()

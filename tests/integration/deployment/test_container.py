@@ -25,7 +25,7 @@ from coord.operating.commands.container import share_with_group, write_configura
 from coord.operating.hooks import server_with_hooks
 from coord.security.tls_settings import ClientAuth
 from tests.support.certificates import Authority
-from tests.support.servers import Flavour, ServerProcess, free_port
+from tests.support.servers import Implementation, ServerProcess, free_port
 
 CONTRIB = Path(__file__).parents[3] / "contrib"
 CONTAINERFILE = CONTRIB / "container" / "Containerfile"
@@ -65,7 +65,7 @@ def is_healthy() -> bool:
 def test_the_image_starts_is_healthy_and_stops(
     tmp_path: Path, directories: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    container = Container(tmp_path, flavour=Flavour.COORD)
+    container = Container(tmp_path, implementation=Implementation.COORD)
     ports = f"{free_port()}:{free_port()};{container.port}"
     more = {"ZOO_SERVERS": f"server.1=127.0.0.1:{ports}", "ZOO_ADMINSERVER_ENABLED": "false"}
     for name, value in {**directories, **more}.items():

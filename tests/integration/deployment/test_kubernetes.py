@@ -14,7 +14,7 @@ import yaml
 
 from coord.config.loading import load_config
 from coord.operating.commands.container import write_configuration
-from tests.support.servers import Flavour, ServerProcess, free_port
+from tests.support.servers import Implementation, ServerProcess, free_port
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -111,7 +111,7 @@ class Pod(ServerProcess):
 
 @pytest.mark.slow
 def test_a_pod_becomes_ready(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    pod, admin = Pod(tmp_path, flavour=Flavour.COORD), free_port()
+    pod, admin = Pod(tmp_path, implementation=Implementation.COORD), free_port()
     text = with_secret(manifest("ConfigMap")["data"]["zoo.cfg"], tmp_path)
     for old, other in {"/data": tmp_path, "=2181": f"={pod.port}", "=8080": f"={admin}"}.items():
         text = text.replace(old, str(other))

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from coord.storage import backup_file
-from tests.support.servers import HOST, Flavour, ServerProcess
+from tests.support.servers import HOST, Implementation, ServerProcess
 from tests.support.tools import missing_program
 from tests.support.waiting import WAIT_SECONDS
 
@@ -57,7 +57,7 @@ def test_a_run_replaces_the_old_backups(
 
     assert not succeeds(f"{HOST}:no-port")
     assert set(directory.iterdir()) == {old, recent}
-    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server:
+    with ServerProcess(tmp_path, implementation=Implementation.COORD) as server:
         assert succeeds(f"{HOST}:{server.port}")
     assert recent.exists()
     (new,) = set(directory.iterdir()) - {recent}
@@ -75,7 +75,7 @@ def test_a_run_does_not_enter_lost_and_found(
     old = unreadable / "old.backup"
     old.touch()
     os.utime(old, (0, 0))
-    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server:
+    with ServerProcess(tmp_path, implementation=Implementation.COORD) as server:
         environment = {**os.environ, "PATH": f"{PROGRAMS}:{os.environ['PATH']}", "COORD_SERVER": server.hosts}
         unreadable.chmod(0)
         try:

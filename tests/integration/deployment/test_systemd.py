@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.servers import Flavour, ServerProcess, free_port
+from tests.support.servers import Implementation, ServerProcess, free_port
 from tests.support.tools import missing_program
 from tests.support.waiting import WAIT_SECONDS
 
@@ -62,7 +62,7 @@ def test_the_configuration_serves_and_systemd_is_told(
     port = free_port()
     text = text.replace(home, str(tmp_path)).replace("clientPort=2181", f"clientPort={port}")
     text = text.replace("admin.serverPort=8080", f"admin.serverPort={free_port()}")
-    server = ServerProcess(tmp_path, flavour=Flavour.COORD, text=text)
+    server = ServerProcess(tmp_path, implementation=Implementation.COORD, text=text)
     server.port = port
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(f"\0{name}")

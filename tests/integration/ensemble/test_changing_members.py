@@ -15,7 +15,7 @@ from kazoo.exceptions import KazooException, NewConfigNoQuorumError
 
 import coord
 from tests.support.ensemble.processes import TEST_SECONDS, EnsembleProcesses
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, time_limit, wait_until
 
 pytestmark = pytest.mark.slow
@@ -33,7 +33,7 @@ class Members:
         self.lines: dict[int, str] = {}
 
     def start(self, one: int, beside: Collection[int] = (), *, listens_on: str = HOST) -> None:
-        server = ServerProcess(self.directory / str(one), self.extra, flavour=Flavour.COORD)
+        server = ServerProcess(self.directory / str(one), self.extra, implementation=Implementation.COORD)
         self.lines[one] = f"{HOST}:{free_port()}:{free_port()};{HOST}:{server.port}"
         server.config |= {f"server.{other}": self.lines[other] for other in beside}
         server.config[f"server.{one}"] = self.lines[one].replace(HOST, listens_on, 1)

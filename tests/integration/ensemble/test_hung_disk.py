@@ -15,7 +15,7 @@ from coord.tools.server_queries import query_status, query_text
 from coord.wire.server_status import ServerStatus, parse_mntr
 from tests.support.ensemble import faulty_disk
 from tests.support.ensemble.processes import EnsembleProcesses, Member
-from tests.support.servers import HOST, Flavour
+from tests.support.servers import HOST, Implementation
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -105,7 +105,7 @@ async def test_a_leader_with_a_hung_disk_is_replaced(tmp_path: Path) -> None:
 
 
 async def test_a_standalone_server_logs_a_disk_that_blocks_its_event_loop(tmp_path: Path) -> None:
-    with Member(tmp_path, {"minSessionTimeout": "40000"}, flavour=Flavour.COORD) as server:
+    with Member(tmp_path, {"minSessionTimeout": "40000"}, implementation=Implementation.COORD) as server:
         fault = tmp_path / faulty_disk.DISK
         async with coord.connect(server.hosts) as zk, trio.open_nursery() as nursery:
             fault.write_text("hang")

@@ -19,7 +19,7 @@ from kazoo.client import KazooClient
 
 from tests.support.ensemble.processes import POLL_SECONDS, TEST_SECONDS
 from tests.support.extent import nightly_only
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port, serves
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port, serves
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 SAMPLE = """\
@@ -151,7 +151,7 @@ async def three_members(directory: Path, text: Text) -> AsyncIterator[dict[int, 
             (root / "data").mkdir(parents=True)
             (root / "data" / "myid").write_text(f"{member_id}\n")
             member = ServerProcess(
-                root, flavour=Flavour.COORD, text=text(member_id, root, ports), forked=False
+                root, implementation=Implementation.COORD, text=text(member_id, root, ports), forked=False
             )
             member.port = ports[member_id].client
             stack.callback(member.kill)

@@ -17,7 +17,7 @@ from coord.client.environment import ACCESS_VARIABLES
 from coord.wire.digest_ids import digest_id
 from tests.integration.frameworks.torch_stand_in import load_torchrun
 from tests.support.certificates import Authority
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.slow
@@ -35,7 +35,7 @@ def secure(tmp_path_factory):
         "ssl.keyStore.location": str(authority.issue(HOST)),
         "ssl.clientAuth": "none",
     }
-    with ServerProcess(directory, config, flavour=Flavour.COORD) as server:
+    with ServerProcess(directory, config, implementation=Implementation.COORD) as server:
         yield SimpleNamespace(hosts=f"{HOST}:{port}", plain_hosts=server.hosts, ca=authority.file)
 
 

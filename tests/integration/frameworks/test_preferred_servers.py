@@ -18,7 +18,7 @@ from coord import ConfigError, blocking
 from coord.client.environment import ACCESS_VARIABLES
 from coord.contrib.configured_server import with_preference
 from tests.integration.frameworks.torch_stand_in import load_torchrun
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 HOSTS = "a:2181,b:2181/shop"
@@ -121,7 +121,8 @@ def servers(tmp_path_factory):
     """The addresses of three standalone servers, so that a znode shows which one a plugin has used."""
     with ExitStack() as stack:
         processes = [
-            ServerProcess(tmp_path_factory.mktemp("server"), {}, flavour=Flavour.COORD) for _ in range(3)
+            ServerProcess(tmp_path_factory.mktemp("server"), {}, implementation=Implementation.COORD)
+            for _ in range(3)
         ]
         yield [stack.enter_context(process).hosts for process in processes]
 

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 import coord
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import time_limit, until
 from tests.unit.operating.test_backups import pull, restored
 
@@ -29,7 +29,7 @@ async def test_a_server_under_load(tmp_path: Path) -> None:
         await until(lambda: len(written) >= count, f"{count} writes")
 
     with (
-        ServerProcess(tmp_path, flavour=Flavour.COORD) as server,
+        ServerProcess(tmp_path, implementation=Implementation.COORD) as server,
         time_limit("the backup is made while clients write"),
     ):
         async with coord.connect(server.hosts) as zk, trio.open_nursery() as nursery:

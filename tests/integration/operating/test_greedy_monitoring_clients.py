@@ -13,7 +13,7 @@ from typing import Final
 
 import pytest
 
-from benchmarks.harness.servers import Ensemble, Flavour
+from benchmarks.harness.servers import Ensemble, Implementation
 from benchmarks.server import work
 from coord.operating.admin.commands import COMMANDS
 from coord.wire.frames import FOUR_LETTER_WORDS
@@ -48,7 +48,7 @@ def busy() -> Iterator[tuple[Ensemble, int]]:
     }
     with (
         Ensemble.temporary(
-            Flavour.COORD, 1, config=config, command=(*work.COMMAND, "--for-pages")
+            Implementation.COORD, 1, config=config, command=(*work.COMMAND, "--for-pages")
         ) as ensemble,
         ExitStack() as stack,
     ):

@@ -27,7 +27,7 @@ from coord.wire.client_names import pack_owner_query
 from coord.wire.jute import Reader
 from coord.wire.records import STAT_BYTES, Op
 from tests.support.rawclient import Closed, RawClient
-from tests.support.servers import HOST, Flavour, ServerProcess, free_ports
+from tests.support.servers import HOST, Implementation, ServerProcess, free_ports
 from tests.support.waiting import wait_until
 
 MEMBER = Member(HOST, 2888, 3888)
@@ -38,7 +38,7 @@ def with_reader(directory: Path) -> Iterator[ServerProcess]:
     """Start a server with one read replica, and wait until that serves."""
     peer_port, election_port = free_ports(2)
     config = {"readers": "1", "server.1": f"{HOST}:{peer_port}:{election_port}"}
-    with ServerProcess(directory, config, flavour=Flavour.COORD) as server:
+    with ServerProcess(directory, config, implementation=Implementation.COORD) as server:
         server.wait_for_log("listening reader=1")
         yield server
 

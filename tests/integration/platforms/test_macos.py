@@ -21,7 +21,7 @@ import pytest
 from benchmarks.harness.wire import serves
 from tests.support.certificates import Authority
 from tests.support.rawclient import RawClient, four_letters
-from tests.support.servers import HOST, Flavour, ServerProcess, errors_in, free_port
+from tests.support.servers import HOST, Implementation, ServerProcess, errors_in, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.slow
@@ -66,7 +66,7 @@ def ensemble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[ServerPr
     with ExitStack() as stack:
         members = []
         for number, own in enumerate((every_port, {}, {}), 1):
-            member = ServerProcess(directory / str(number), common | own, flavour=Flavour.COORD)
+            member = ServerProcess(directory / str(number), common | own, implementation=Implementation.COORD)
             (member.directory / "data").mkdir()
             (member.directory / "data/myid").write_text(str(number))
             stack.callback(member.kill)

@@ -9,7 +9,7 @@ import trio
 
 import coord
 from recipes import Cache, watch_config
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import WAIT_SECONDS, time_limit
 
 
@@ -17,7 +17,7 @@ from tests.support.waiting import WAIT_SECONDS, time_limit
 @pytest.mark.trio(run=trio.run)  # the server uses real time
 async def test_another_watch_on_its_path_does_not_stop_the_cache(tmp_path: Path) -> None:
     """ZOOKEEPER-4466: the server forgets the cache's watch."""
-    with ServerProcess(tmp_path / "zookeeper", flavour=Flavour.ZOOKEEPER) as server:
+    with ServerProcess(tmp_path / "zookeeper", implementation=Implementation.ZOOKEEPER) as server:
         async with coord.connect(server.hosts) as zk, coord.connect(server.hosts) as other:
             await zk.create("/services/a", make_parents=True)
             async with Cache(zk, "/services") as cache:
@@ -34,7 +34,7 @@ async def test_another_watch_on_its_path_does_not_stop_the_cache(tmp_path: Path)
 @pytest.mark.trio(run=trio.run)
 async def test_a_configuration_beside_a_cache_survives_a_withheld_event(tmp_path: Path) -> None:
     unreadable = [coord.ACL(coord.Perms.ALL & ~coord.Perms.READ, coord.Id("world", "anyone"))]
-    with ServerProcess(tmp_path / "zookeeper", flavour=Flavour.ZOOKEEPER) as server:
+    with ServerProcess(tmp_path / "zookeeper", implementation=Implementation.ZOOKEEPER) as server:
         async with coord.connect(server.hosts) as zk:
             await zk.create("/shop", b"1")
             async with Cache(zk, "/shop") as cache, watch_config(zk, "/shop", int) as config:

@@ -12,7 +12,7 @@ import coord
 import recipes
 from coord.blocking import Lock, connect
 from tests.support.certificates import Authority
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -67,7 +67,7 @@ def test_a_busy_client_sends_the_release_before_the_block_ends(tmp_path, is_encr
             wait_until(lambda: other.exists(grant.path) is None, timeout=5)  # blocks the event loop
 
     with (
-        ServerProcess(tmp_path / "server", config, flavour=Flavour.COORD) as server,
+        ServerProcess(tmp_path / "server", config, implementation=Implementation.COORD) as server,
         connect(server.hosts) as other,
     ):
         other.create("/order")

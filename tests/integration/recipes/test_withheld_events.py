@@ -10,7 +10,7 @@ import pytest
 from coord import ACL, OPEN_ACL, Id, NoAuth, Perms, aio
 from coord.recipes.party.discovery import encode_instance
 from recipes import ServiceInstance
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import until
 
 UNREADABLE = [ACL(Perms.ALL & ~Perms.READ, Id("world", "anyone"))]
@@ -46,9 +46,11 @@ async def deny_and_repair(hosts: str, caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flavour", [Flavour.COORD, pytest.param(Flavour.ZOOKEEPER, marks=pytest.mark.java)])
+@pytest.mark.parametrize(
+    "implementation", [Implementation.COORD, pytest.param(Implementation.ZOOKEEPER, marks=pytest.mark.java)]
+)
 def test_they_keep_their_data_and_catch_up(
-    tmp_path: Path, flavour: Flavour, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, implementation: Implementation, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with ServerProcess(tmp_path / "server", flavour=flavour) as server:
+    with ServerProcess(tmp_path / "server", implementation=implementation) as server:
         asyncio.run(deny_and_repair(server.hosts, caplog))

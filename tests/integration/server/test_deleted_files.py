@@ -9,7 +9,7 @@ import pytest
 from coord.storage import snapshots
 from coord.storage.segments import segment_path, segment_paths
 from tests.support.rawclient import RawClient
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def server(tmp_path: Path):
-    with ServerProcess(tmp_path, {"snapCount": "20"}, flavour=Flavour.COORD) as running:
+    with ServerProcess(tmp_path, {"snapCount": "20"}, implementation=Implementation.COORD) as running:
         yield running
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.forking.forked_process import FORK_SERVERS, ForkedProcess
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="test servers are forked only on Linux")
@@ -20,15 +20,15 @@ ROOT = Path(__file__).parents[3]
 STARTS_A_SERVER = """
 import sys
 from pathlib import Path
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 
-print(ServerProcess(Path(sys.argv[1]), flavour=Flavour.COORD).start().pid, flush=True)
+print(ServerProcess(Path(sys.argv[1]), implementation=Implementation.COORD).start().pid, flush=True)
 sys.stdin.read()
 """
 
 
 def test_a_forked_server_reports_how_it_ended(tmp_path: Path) -> None:
-    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server:
+    with ServerProcess(tmp_path, implementation=Implementation.COORD) as server:
         assert isinstance(server.process, ForkedProcess)
         assert server.stop() == 0
         assert "shutting down on SIGTERM" in server.tail()
@@ -42,7 +42,7 @@ def test_a_changed_environment_gets_a_new_interpreter(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYTHONPROFILEIMPORTTIME", "1")
-    with ServerProcess(tmp_path, flavour=Flavour.COORD) as server:
+    with ServerProcess(tmp_path, implementation=Implementation.COORD) as server:
         assert "import time:" in server.log.read_text()
 
 

@@ -27,7 +27,7 @@ from coord.wire.client_names import pack_announcement
 from coord.wire.frames import pack_frame
 from coord.wire.records import SHUTDOWN_NOTICE_ERROR, ChildrenReply, CreateRequest, Op, Xid
 from tests.support.rawclient import OPEN, Closed, RawClient
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = pytest.mark.slow
@@ -39,7 +39,7 @@ needs_prlimit = pytest.mark.skipif(
 
 @pytest.fixture
 def server(tmp_path: Path) -> ServerProcess:
-    return ServerProcess(tmp_path / "server", flavour=Flavour.COORD, forked=False)
+    return ServerProcess(tmp_path / "server", implementation=Implementation.COORD, forked=False)
 
 
 NOT_FOR_ALL = {
@@ -184,7 +184,9 @@ def allow_files(server: ServerProcess, count: int) -> None:
 @needs_prlimit
 def test_clients_leave_file_descriptors_for_the_log_and_its_snapshots(tmp_path: Path) -> None:
     with (
-        ServerProcess(tmp_path, {"snapCount": "50"}, flavour=Flavour.COORD, forked=False) as server,
+        ServerProcess(
+            tmp_path, {"snapCount": "50"}, implementation=Implementation.COORD, forked=False
+        ) as server,
         ExitStack() as stack,
     ):
         zk = stack.enter_context(RawClient.open(server.port))
@@ -199,7 +201,10 @@ def test_clients_leave_file_descriptors_for_the_log_and_its_snapshots(tmp_path: 
 
 @needs_prlimit
 def test_the_server_continues_without_file_descriptors(tmp_path: Path) -> None:
-    with ServerProcess(tmp_path, flavour=Flavour.COORD, forked=False) as server, ExitStack() as stack:
+    with (
+        ServerProcess(tmp_path, implementation=Implementation.COORD, forked=False) as server,
+        ExitStack() as stack,
+    ):
         zk = stack.enter_context(RawClient.open(server.port))
         allow_files(server, len(os.listdir(f"/proc/{server.pid}/fd")) + 2)
         began = time.monotonic()
@@ -219,7 +224,7 @@ def test_the_server_continues_without_file_descriptors(tmp_path: Path) -> None:
 
 @needs_prlimit
 def test_a_snapshot_whose_process_cannot_start_ends_nothing(tmp_path: Path) -> None:
-    server = ServerProcess(tmp_path, {"snapCount": "50"}, flavour=Flavour.COORD, forked=False)
+    server = ServerProcess(tmp_path, {"snapCount": "50"}, implementation=Implementation.COORD, forked=False)
     with server, RawClient.open(server.port) as zk:
         # Enough for the log's next segment, not for the pipes to another process.
         allow_files(server, len(os.listdir(f"/proc/{server.pid}/fd")) + 2)
@@ -236,7 +241,7 @@ def test_four_letter_words_are_answered_in_any_working_directory(tmp_path: Path)
     odd = Path(os.fsdecode(os.fsencode(tmp_path) + b"/\xff"))
     odd.mkdir()
     for gone in (False, True):
-        server = ServerProcess(tmp_path / f"server-{gone}", flavour=Flavour.COORD, forked=False)
+        server = ServerProcess(tmp_path / f"server-{gone}", implementation=Implementation.COORD, forked=False)
         os.chdir(odd)
         try:
             server.spawn()

@@ -56,9 +56,9 @@ from coord.wire.records import (
 )
 from tests.support.rawclient import ANYONE, OPEN, Closed, RawClient, four_letters
 from tests.support.servers import (
-    Flavour,
+    Implementation,
     ServerProcess,
-    chosen_flavour,
+    chosen_implementation,
     serves,
     skip_if_server_missing,
 )
@@ -87,7 +87,7 @@ DIFFERENCES = {
 def either(name: str, *, coord: T, zookeeper: T) -> T:
     """The value that fits the server under test, for a difference that is named in `DIFFERENCES`."""
     assert name in DIFFERENCES
-    return coord if chosen_flavour() is Flavour.COORD else zookeeper
+    return coord if chosen_implementation() is Implementation.COORD else zookeeper
 
 
 @pytest.fixture(scope="module")
@@ -459,7 +459,7 @@ def test_an_unknown_opcode_is_unimplemented_and_closes(server: ServerProcess, op
 
 @pytest.mark.parametrize("op", [Op.CHECK, Op.CREATE_SESSION, Op.DELETE_CONTAINER])
 def test_what_only_servers_may_ask_for_is_refused(server: ServerProcess, op: Op) -> None:
-    if chosen_flavour() is Flavour.ZOOKEEPER:
+    if chosen_implementation() is Implementation.ZOOKEEPER:
         assert "internal operations" in DIFFERENCES
         return
     with RawClient.open(server.port) as zk:

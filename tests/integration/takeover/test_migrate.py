@@ -11,7 +11,7 @@ from coord.__main__ import main
 from coord.operating.takeover.zookeeper_files import export_state
 from coord.replica.clients.passwords import zookeeper_password
 from tests.interop.takeover.zookeeper_process import ZooKeeperProcess
-from tests.support.servers import Flavour
+from tests.support.servers import Implementation
 from tests.unit.operating.backups import zoo_cfg
 from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 from tests.unit.takeover.test_tokens import STATS, member
@@ -22,7 +22,7 @@ async def test_zookeeper_starts_from_what_coord_has_written(tmp_path: Path) -> N
     contents = unpacked(SAMPLE, tmp_path)
     cfg = zoo_cfg(tmp_path)
     types = {"extendedTypesEnabled": "true"}
-    server = ZooKeeperProcess(tmp_path / "back", flavour=Flavour.ZOOKEEPER, properties=types)
+    server = ZooKeeperProcess(tmp_path / "back", implementation=Implementation.ZOOKEEPER, properties=types)
     assert main(["migrate", str(tmp_path), cfg]) == 0
     assert main(["migrate", cfg, "--to-zookeeper", str(tmp_path / "back" / "data")]) == 0
     handle = coord.SessionHandle(contents["session"], zookeeper_password(contents["session"]))
@@ -41,7 +41,9 @@ async def test_zookeeper_enforces_a_quota_with_the_real_usage_after_a_rollback(t
     """coord exports the data that it has stored for `zookeeper_stats`, and ZooKeeper measures the subtree."""
     export_state(member(tmp_path), tmp_path / "back" / "data")
     enforced = {"enforceQuota": "true"}
-    with ZooKeeperProcess(tmp_path / "back", flavour=Flavour.ZOOKEEPER, properties=enforced) as server:
+    with ZooKeeperProcess(
+        tmp_path / "back", implementation=Implementation.ZOOKEEPER, properties=enforced
+    ) as server:
         async with coord.connect(server.hosts) as zk:
             assert (await zk.get(STATS))[0].startswith(b"count=2,bytes=4")
             await zk.create("/jobs/third")

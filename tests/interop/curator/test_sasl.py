@@ -8,7 +8,7 @@ import pytest
 
 import coord
 from tests.interop.curator.driver import Jvm, check_shared_lock, needs_curator
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 
 pytestmark = [*needs_curator, pytest.mark.nightly]
 
@@ -25,7 +25,7 @@ async def test_a_lock_shared_by_users_of_one_server(tmp_path: Path, monkeypatch:
     monkeypatch.setenv("JAVA_TOOL_OPTIONS", options)
     config = {"java.security.auth.login.config": str(file), "sessionRequireClientSASLAuth": "true"}
     with (
-        ServerProcess(tmp_path / "server", config, flavour=Flavour.COORD) as server,
+        ServerProcess(tmp_path / "server", config, implementation=Implementation.COORD) as server,
         Jvm(tmp_path) as jvm,
     ):
         async with (

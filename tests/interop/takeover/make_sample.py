@@ -20,7 +20,7 @@ import trio
 
 import coord
 from tests.interop.takeover.zookeeper_process import ZooKeeperProcess
-from tests.support.servers import Flavour
+from tests.support.servers import Implementation
 
 SAMPLES = Path(__file__).parents[2] / "unit" / "takeover" / "samples"
 WRITERS, ROUNDS = 4, 60
@@ -86,7 +86,7 @@ def main(version: str, classpath: str, compression: str = "") -> None:
         server = ZooKeeperProcess(
             Path(directory),
             {"snapCount": "40"},
-            flavour=Flavour.ZOOKEEPER,
+            implementation=Implementation.ZOOKEEPER,
             properties={
                 "snapCount": "40",
                 "preAllocSize": "16",

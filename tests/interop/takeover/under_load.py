@@ -35,7 +35,7 @@ from tests.interop.takeover import kazoo_contenders
 from tests.interop.takeover.curator_contenders import CuratorContenders
 from tests.interop.takeover.kazoo_contenders import Contender
 from tests.interop.takeover.zookeeper_process import ZooKeeperProcess
-from tests.support.servers import HOST, Flavour, free_ports, serves
+from tests.support.servers import HOST, Implementation, free_ports, serves
 from tests.support.waiting import time_limit, until, wait_until
 
 CONTENDERS = 4
@@ -55,7 +55,7 @@ class Servers:
         ensemble = {"initLimit": "10", "syncLimit": "5", **lines} if count > 1 else {}
         options = {"zookeeperPasswords": "true", "snapCount": "20000", **ensemble}
         self.members = [
-            ZooKeeperProcess(directory / str(member_id), options, flavour=Flavour.ZOOKEEPER)
+            ZooKeeperProcess(directory / str(member_id), options, implementation=Implementation.ZOOKEEPER)
             for member_id in range(1, count + 1)
         ]
         self.hosts = ",".join(member.hosts for member in self.members)
@@ -72,9 +72,9 @@ class Servers:
     def data_of(self, member: ZooKeeperProcess) -> Path:
         return Path(member.config["dataDir"])
 
-    def start(self, flavour: Flavour) -> None:
+    def start(self, implementation: Implementation) -> None:
         for member in self.members:
-            member.flavour = flavour
+            member.implementation = implementation
             member.spawn()
         self.wait()
 
@@ -210,7 +210,7 @@ def take_over(servers: Servers) -> dict[str, float]:
     with timed(steps, "stop ZooKeeper's leader"):
         leader.stop()
     with timed(steps, "until coord serves"):
-        leader.process, leader.flavour = waiting, Flavour.COORD
+        leader.process, leader.implementation = waiting, Implementation.COORD
         wait_until(lambda: serves(leader.port, 1))
     for member in others[len(others) // 2 :]:
         member.stop()
@@ -226,7 +226,7 @@ def take_over_by_network(theirs: Servers, ours: Servers) -> dict[str, float]:
     ]
     first, *others = ours.members
     first.arguments = "--take-over", "--from", ",".join(line.rpartition(":")[0] for line in lines)
-    first.flavour = Flavour.COORD
+    first.implementation = Implementation.COORD
     first.spawn()
     wait_for_line(first, "following ZooKeeper until it stops")
     for member in others:
@@ -254,7 +254,7 @@ def wait_for_line(member: ZooKeeperProcess, text: str) -> None:
 
 
 def start_coord(member: ZooKeeperProcess) -> None:
-    member.flavour = Flavour.COORD
+    member.implementation = Implementation.COORD
     member.spawn()
     wait_for_line(member, " listening ")
 
@@ -272,7 +272,7 @@ def give_back(servers: Servers) -> dict[str, float]:
             if member is not last:
                 shutil.copytree(target / DIRECTORY, servers.data_of(member) / DIRECTORY)
     with timed(steps, "start ZooKeeper"):
-        servers.start(Flavour.ZOOKEEPER)
+        servers.start(Implementation.ZOOKEEPER)
     return steps
 
 
@@ -311,7 +311,7 @@ async def main(members: int, znodes: int, sessions: int, by_network: bool) -> No
         changes.append(partial(give_back, later))
         logging.disable(logging.WARNING)
         try:
-            servers.start(Flavour.ZOOKEEPER)
+            servers.start(Implementation.ZOOKEEPER)
             await fill(servers.hosts, znodes)
             with kazoo_contenders.contenders(hosts) as kazoos:
                 clients = Clients(hosts, sessions)

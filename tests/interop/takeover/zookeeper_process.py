@@ -7,12 +7,12 @@ version, with all that it needs: Maven's ``dependency:copy-dependencies`` puts t
 from __future__ import annotations
 
 from benchmarks.harness.java import CLASSPATH
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 
 
 class ZooKeeperProcess(ServerProcess):
-    """Runs ZooKeeper if `flavour` is ``Flavour.ZOOKEEPER``, and coord at the same address after it is
-    changed."""
+    """Runs ZooKeeper if `implementation` is ``Implementation.ZOOKEEPER``, and coord at the same address
+    after it is changed."""
 
     classpath = CLASSPATH
     arguments: tuple[str, ...] = ()
@@ -20,7 +20,7 @@ class ZooKeeperProcess(ServerProcess):
 
     def _command(self) -> list[str]:
         command = super()._command()
-        if self.flavour is Flavour.COORD:
+        if self.implementation is Implementation.COORD:
             return [*command, *self.arguments]
         if self.classpath:
             command[command.index("-cp") + 1] = self.classpath

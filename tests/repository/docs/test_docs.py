@@ -42,7 +42,7 @@ from tests.repository.docs.documents import (
 from tests.repository.docs.readers import Environments, ReadersPage
 from tests.repository.test_tidy import MAY_IMPORT
 from tests.support.extent import NIGHTLY, nightly_only
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.tools import require_module
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -83,7 +83,7 @@ SETUP_OF = {"howto-stuck_locks": Path(__file__).with_name("stuck_holders.md")}
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with ServerProcess(tmp_path_factory.mktemp("docs"), flavour=Flavour.COORD) as server:
+    with ServerProcess(tmp_path_factory.mktemp("docs"), implementation=Implementation.COORD) as server:
         yield server.hosts
 
 

@@ -21,7 +21,7 @@ from coord.blocking import connect
 from coord.wire.server_status import parse_status
 from tests.repository.released.lock_contender import PERMITS
 from tests.repository.released.test_mixed_workers import RELEASE, ROOT, released_source
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 VERSION_0_3 = "0efe68c6099ce679153a8a1c2e2b8e98be3ae545"
@@ -52,7 +52,9 @@ class Server(ServerProcess):
     """A server that can change its version whenever it starts."""
 
     def __init__(self, directory, config):
-        super().__init__(directory, {"maxSessionTimeout": "120000", **config}, flavour=Flavour.COORD)
+        super().__init__(
+            directory, {"maxSessionTimeout": "120000", **config}, implementation=Implementation.COORD
+        )
         self.source = None
 
     def launch(self, source):

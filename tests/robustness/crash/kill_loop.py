@@ -39,7 +39,7 @@ from coord.wire.frames import pack_frame
 from coord.wire.records import ConnectReply, Op, RequestHeader, StatReply
 from tests.robustness.crash.model import KEYS, Model, Write, Writes, read_subtree
 from tests.support.rawclient import Closed, RawClient
-from tests.support.servers import Flavour, ServerProcess, chosen_flavour
+from tests.support.servers import Implementation, ServerProcess, chosen_implementation
 from tests.support.waiting import wait_until
 
 SERVING_SECONDS = 2.0
@@ -206,7 +206,7 @@ class KillLoop:
         self.writers = [Writer(number, seed, self.tally) for number in range(writers)]
         self.starts: list[float] = []
         self.kills = 0
-        self.limit = limit if chosen_flavour() is Flavour.COORD else 20.0
+        self.limit = limit if chosen_implementation() is Implementation.COORD else 20.0
 
     def run(self, kills: int, progress: Callable[[str], None]) -> None:
         """Raises `Violation` at the first violated guarantee."""
@@ -295,7 +295,7 @@ def main(argv: Sequence[str]) -> int:
     )
     parser.add_argument("--limit", type=float, default=SERVING_SECONDS, help="seconds until it must serve")
     options = parser.parse_args(argv)
-    print(f"{chosen_flavour().value}: {options.kills} kills, --seed {options.seed}", flush=True)
+    print(f"{chosen_implementation().value}: {options.kills} kills, --seed {options.seed}", flush=True)
     with tempfile.TemporaryDirectory() as temporary:
         directory = options.directory or Path(temporary)
         loop = KillLoop(directory, options.seed, options.writers, options.limit)

@@ -29,7 +29,7 @@ from tests.interop.curator.driver import missing_curator
 from tests.robustness.histories.edn import write
 from tests.robustness.recipe_soak.soak import Soak, assign_roles
 from tests.robustness.recipe_soak.store import history
-from tests.support.servers import Flavour
+from tests.support.servers import Implementation
 
 
 def main(argv: Sequence[str]) -> int:
@@ -48,15 +48,15 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument(
         "--timeout", type=float, default=2, help="the session timeout, in seconds (default: 2)"
     )
-    parser.add_argument("--ensemble", choices=[choice.value for choice in Flavour], default="coord")
+    parser.add_argument("--ensemble", choices=[choice.value for choice in Implementation], default="coord")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1_000_000))
     parser.add_argument("--history", type=Path, help="a file for all increments, as Jepsen writes it")
     parser.add_argument(
         "--end-with-process", choices=["always"], default=True, help="pass this option to coord's clients"
     )
     options = parser.parse_args(argv)
-    flavour = Flavour(options.ensemble)
-    if flavour is Flavour.ZOOKEEPER and (reason := missing_zookeeper()):
+    implementation = Implementation(options.ensemble)
+    if implementation is Implementation.ZOOKEEPER and (reason := missing_zookeeper()):
         parser.error(reason)
     began = time.monotonic()
 
@@ -71,7 +71,7 @@ def main(argv: Sequence[str]) -> int:
     soak = Soak(
         directory,
         roles,
-        flavour=flavour,
+        implementation=implementation,
         seed=options.seed,
         timeout=options.timeout,
         end_with_process=options.end_with_process,

@@ -11,7 +11,7 @@ from pathlib import Path
 from tests.robustness.recipe_soak.tcp_proxy import HOST, TcpProxy
 from tests.support.ensemble.member_proxy import MemberProxy
 from tests.support.ensemble.processes import EnsembleProcesses
-from tests.support.servers import Flavour, ServerProcess, free_ports
+from tests.support.servers import Implementation, ServerProcess, free_ports
 
 SIZE = 3
 CONFIG = {"tickTime": "1000", "minSessionTimeout": "2000", "initLimit": "10", "syncLimit": "5"}
@@ -52,7 +52,9 @@ class ZooKeeperProcesses(EnsembleProcesses):
         await self._stack.enter_async_context(mesh.running())
         leading, voting = (dict(zip(self.ids, free_ports(len(self.ids)), strict=True)) for _ in range(2))
         for member in self.ids:
-            server = ServerProcess(self.directory / str(member), self._extra, flavour=Flavour.ZOOKEEPER)
+            server = ServerProcess(
+                self.directory / str(member), self._extra, implementation=Implementation.ZOOKEEPER
+            )
             for other in self.ids:
                 port = (
                     leading[other] if member == other else await mesh.connect(member, other, leading[other])
@@ -62,7 +64,7 @@ class ZooKeeperProcesses(EnsembleProcesses):
             self._write_id(member)
 
 
-def members(flavour: Flavour, directory: Path) -> EnsembleProcesses:
-    if flavour is Flavour.ZOOKEEPER:
+def members(implementation: Implementation, directory: Path) -> EnsembleProcesses:
+    if implementation is Implementation.ZOOKEEPER:
         return ZooKeeperProcesses(directory, SIZE, CONFIG)
     return EnsembleProcesses(directory, SIZE, CONFIG, proxied=True)

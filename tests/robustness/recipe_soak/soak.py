@@ -42,7 +42,7 @@ from tests.robustness.recipe_soak.spec import (
 )
 from tests.robustness.recipe_soak.store import Store
 from tests.robustness.recipe_soak.suspendable_machine import SuspendableMachine
-from tests.support.servers import Flavour
+from tests.support.servers import Implementation
 from tests.support.waiting import WAIT_SECONDS, until
 
 
@@ -58,14 +58,14 @@ class Soak:
         directory: Path,
         roles: Sequence[Role],
         *,
-        flavour: Flavour = Flavour.COORD,
+        implementation: Implementation = Implementation.COORD,
         seed: int = 0,
         timeout: float = 2.0,
         end_with_process: bool | str = True,
         emit: Callable[[str], None] = print,
     ) -> None:
         """`timeout` is the contenders' session timeout, in seconds."""
-        self.ensemble = members(flavour, directory / "ensemble")
+        self.ensemble = members(implementation, directory / "ensemble")
         self.store = Store()
         self.contenders: dict[str, Contender] = {}
         self.faults = FaultInjector(

@@ -30,7 +30,7 @@ from tests.robustness.web_trial.programs import (
 from tests.robustness.web_trial.rounds import ELECTION, Rounds
 from tests.robustness.web_trial.visitors import Visitors
 from tests.robustness.web_trial.web_server import serve
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import WAIT_SECONDS, wait_until
 from tests.support.workers import ROOT
 
@@ -119,7 +119,9 @@ def _deployment(
 ) -> Iterator[Rounds]:
     with ExitStack() as stack:
         settings = SHORT_SESSIONS if with_faults else {}
-        coord = stack.enter_context(ServerProcess(directory / "coord", settings, flavour=Flavour.COORD))
+        coord = stack.enter_context(
+            ServerProcess(directory / "coord", settings, implementation=Implementation.COORD)
+        )
         zk = stack.enter_context(blocking.connect(coord.hosts))
         address = create_database(postgres)
         replacements = {

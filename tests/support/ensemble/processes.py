@@ -39,7 +39,7 @@ from tests.support.ensemble import faulty_disk
 from tests.support.ensemble.encryption import Encryption
 from tests.support.ensemble.member_proxy import MemberProxy
 from tests.support.extent import NIGHTLY
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port, own_host
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port, own_host
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
 
 TEST_SECONDS = 600 if NIGHTLY else 170
@@ -129,7 +129,9 @@ class EnsembleProcesses:
             config["ssl.quorum.clientHostnameVerification"] = "false"
         listen_addresses = {}
         for member in self.ids:
-            self._servers[member] = Member(self.directory / str(member), config, flavour=Flavour.COORD)
+            self._servers[member] = Member(
+                self.directory / str(member), config, implementation=Implementation.COORD
+            )
             ports = free_port(), free_port()
             # All listen on the same `observerMasterPort`, so each needs an address of its own.
             host = own_host(member) if "observerMasterPort" in config else HOST

@@ -14,7 +14,7 @@ import pytest
 
 import coord
 from coord.testing import embedded_server
-from tests.support.servers import Flavour, ServerProcess, chosen_flavour
+from tests.support.servers import Implementation, ServerProcess, chosen_implementation
 from tests.support.virtual_time import pytest_itemcollected  # noqa: F401 (pytest calls it)
 from tests.unit.client.live_server import LiveServer
 
@@ -24,7 +24,7 @@ TICK_SECONDS: Final = 1.0
 @pytest.fixture(scope="session")
 def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess | None]:
     """Apache ZooKeeper, one for all tests since it takes long to start; None if they run against coord."""
-    if chosen_flavour() is Flavour.COORD:
+    if chosen_implementation() is Implementation.COORD:
         yield None
         return
     config = {"tickTime": "100", "minSessionTimeout": "200", "maxSessionTimeout": "60000"}

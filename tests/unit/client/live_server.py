@@ -8,7 +8,7 @@ from uuid import uuid4
 import trio
 
 from coord.testing import EmbeddedServer
-from tests.support.servers import Flavour, ServerProcess
+from tests.support.servers import Implementation, ServerProcess
 
 DIFFERENCES: Final = {
     "event-zxid": "before 3.9 an event does not carry the zxid of its change (ZOOKEEPER-4655)",
@@ -22,7 +22,9 @@ class LiveServer:
 
     def __init__(self, running: EmbeddedServer | ServerProcess) -> None:
         self._running = running
-        self.flavour = Flavour.COORD if isinstance(running, EmbeddedServer) else Flavour.ZOOKEEPER
+        self.implementation = (
+            Implementation.COORD if isinstance(running, EmbeddedServer) else Implementation.ZOOKEEPER
+        )
         self.chroot = f"/test-{uuid4().hex}"
 
     @property
@@ -38,7 +40,7 @@ class LiveServer:
     def differs(self, name: str) -> bool:
         """Whether the server has the difference that `DIFFERENCES` lists under `name`."""
         assert name in DIFFERENCES
-        return self.flavour is Flavour.ZOOKEEPER
+        return self.implementation is Implementation.ZOOKEEPER
 
     async def stop(self) -> None:
         if isinstance(self._running, EmbeddedServer):

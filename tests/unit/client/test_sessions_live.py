@@ -13,7 +13,7 @@ import coord
 from coord import Client, EventType, SessionState
 from coord.wire.records import Op
 from tests.support.proxy import open_proxy
-from tests.support.servers import Flavour
+from tests.support.servers import Implementation
 from tests.support.waiting import until
 from tests.unit.client.live_server import LiveServer
 
@@ -168,7 +168,9 @@ async def test_the_timeout_is_what_the_server_grants(server: LiveServer) -> None
 
 
 async def test_a_short_session_is_kept_alive_by_pings(server: LiveServer) -> None:
-    timeout = 0.4 if server.flavour is Flavour.COORD else 2.0  # in real time, a busy machine delays pings
+    timeout = (
+        0.4 if server.implementation is Implementation.COORD else 2.0
+    )  # in real time, a busy machine delays pings
     async with coord.connect(server.connect_string, timeout=timeout) as zk:
         with zk.session.guard() as guard:
             began = trio.current_time()

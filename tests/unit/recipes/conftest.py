@@ -12,14 +12,14 @@ import pytest
 
 import coord
 from coord.testing import embedded_server
-from tests.support.servers import Flavour, ServerProcess, chosen_flavour
+from tests.support.servers import Implementation, ServerProcess, chosen_implementation
 from tests.support.virtual_time import pytest_itemcollected  # noqa: F401 (pytest calls it)
 
 
 @pytest.fixture(scope="session")
 def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str | None]:
     """The address of Apache ZooKeeper; None if the tests run against coord."""
-    if chosen_flavour() is Flavour.COORD:
+    if chosen_implementation() is Implementation.COORD:
         yield None
         return
     config = {"tickTime": "100", "minSessionTimeout": "400", "maxSessionTimeout": "60000"}

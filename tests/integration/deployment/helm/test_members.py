@@ -28,7 +28,7 @@ from tests.integration.deployment.helm.chart import (
     zoo_cfg_of,
 )
 from tests.support.certificates import Authority
-from tests.support.servers import HOST, Flavour, ServerProcess, free_port
+from tests.support.servers import HOST, Implementation, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.nightly
@@ -58,7 +58,7 @@ class Pod(ServerProcess):
     """Runs the container's command, with ports of its own in place of the pod's address."""
 
     def __init__(self, root: Path, number: int, workload: dict, sources: dict) -> None:
-        super().__init__(root, flavour=Flavour.COORD, forked=False)
+        super().__init__(root, implementation=Implementation.COORD, forked=False)
         self.number = number
         self.container = container_of(workload)
         self.admin_port = free_port()

@@ -17,7 +17,7 @@ from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import Grant, LockLost, Once
 from tests.support.proxy import Proxy, open_proxy
-from tests.support.servers import Flavour, chosen_flavour
+from tests.support.servers import Implementation, chosen_implementation
 from tests.unit.recipes.faults import cancel_everywhere
 from tests.unit.recipes.once.released_once import released_turn
 
@@ -342,7 +342,9 @@ async def test_both_releases_tell_turns_without_a_name_apart(zk: Client) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(chosen_flavour() is not Flavour.COORD, reason="needs a server whose clock can be set")
+@pytest.mark.skipif(
+    chosen_implementation() is not Implementation.COORD, reason="needs a server whose clock can be set"
+)
 async def test_a_program_that_runs_on_needs_no_clock_of_a_server() -> None:
     """Ann does the job each hour. Bob, who begins later, asks each hour, too."""
     did = []

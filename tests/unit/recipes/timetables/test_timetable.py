@@ -20,12 +20,13 @@ from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import LockLost, Once, Run, RunRecord, Timetable
 from tests.support.proxy import Proxy, open_proxy
-from tests.support.servers import Flavour, chosen_flavour
+from tests.support.servers import Implementation, chosen_implementation
 from tests.support.waiting import until
 from tests.unit.recipes.faults import cancel_everywhere
 
 pytestmark = pytest.mark.skipif(
-    chosen_flavour() is not Flavour.COORD, reason="hours pass, which only virtual time can do quickly"
+    chosen_implementation() is not Implementation.COORD,
+    reason="hours pass, which only virtual time can do quickly",
 )
 
 PATH = "/jobs"

@@ -134,7 +134,8 @@ class OpenTelemetry(Observer):
         self._under_min_isr.add(change, {"coord.chroot": chroot})
 
     def _end_wait(self, recipe: str, path: str, waited: float, error: str) -> None:
-        label, error_type = self._label(recipe, path), _type_of(error)
+        label = self._label(recipe, path)
+        error_type = _type_of(error)
         self._waiting.add(-1, label)
         self._waits.record(waited, label | error_type)
         self._span(
@@ -142,7 +143,8 @@ class OpenTelemetry(Observer):
         )
 
     def _end_hold(self, recipe: str, path: str, held: float, error: str, why: str) -> None:
-        label, error_type = self._label(recipe, path), _type_of(error)
+        label = self._label(recipe, path)
+        error_type = _type_of(error)
         self._holding.add(-1, label)
         self._holds.record(held, label | error_type)
         self._span(f"hold {recipe}", held, {"coord.recipe": recipe, "coord.path": path, **error_type}, why)

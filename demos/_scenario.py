@@ -200,7 +200,8 @@ class Scenario:
         return sorted({rack for rack in self._monitor.racks.values() if rack})
 
     async def _shut_down_broker(self) -> str:
-        broker, before = self._pick_broker(), self._monitor.partitions
+        broker = self._pick_broker()
+        before = self._monitor.partitions
         led = len(self._monitor.led_by(broker))
         self._shut_down, self._shut_down_epoch = broker, self._monitor.brokers[broker].epoch
         await self._cluster.terminate(broker)
@@ -237,7 +238,8 @@ class Scenario:
         monitor, leader = self._monitor, self._monitor.leading_server
         assert leader is not None
         self._killed_server = leader
-        before, controller_term = monitor.registrations, self._current_controller()
+        before = monitor.registrations
+        controller_term = self._current_controller()
         await self._servers[leader].kill()
         killed = monitor.now
         await self._until(
@@ -343,11 +345,9 @@ class Scenario:
         return f"Broker {controller} replaced broker {old} as the controller, in epoch {epoch}."
 
     async def _resume_controller(self) -> str:
-        old, last_write, writes_before = (
-            self._frozen_controller,
-            self._monitor.controller_writes[-1],
-            len(self._monitor.controller_writes),
-        )
+        old = self._frozen_controller
+        last_write = self._monitor.controller_writes[-1]
+        writes_before = len(self._monitor.controller_writes)
         self._cluster.resume(old)
         await self._until(
             lambda cluster: (
@@ -436,7 +436,8 @@ class KafkaScenario(Scenario):
         monitor, leader = self._monitor, self._monitor.leading_server
         assert leader is not None
         self._killed_server = leader
-        before, controller_term = monitor.registrations, self._current_controller()
+        before = monitor.registrations
+        controller_term = self._current_controller()
         await self._servers[leader].kill()
         killed = monitor.now
         await self._until(lambda cluster: cluster.has_leader_without(leader))

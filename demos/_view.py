@@ -229,7 +229,8 @@ class LiveView:
             "Brokers", "broker", "rack", "state", "leads", "role", *extra_columns, right=right
         )
         for broker, info in sorted(monitor.known_brokers.items()):
-            registration, rack = monitor.brokers.get(broker), info.rack or ""
+            registration = monitor.brokers.get(broker)
+            rack = info.rack or ""
             role = "[yellow]controller[/]" if broker == monitor.controller else ""
             if registration is None:
                 table.add_row(f"[dim]{broker}[/]", rack, "[red]down[/]", "", role)

@@ -95,7 +95,8 @@ async def wait_until_done(
     If this task is cancelled, call `cancel`, keep waiting, and raise the cancellation afterwards. A
     cancellation is ignored if `was_withdrawn` returns true.
     """
-    mailbox, cancelled = _current_mailbox(), None
+    mailbox = _current_mailbox()
+    cancelled = None
     while not future.done():
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         future.add_done_callback(_waker(mailbox, waiter))
@@ -280,7 +281,8 @@ class AsyncioSide(Side):
 
     def wrap_async_method(self, name: str, original: Callable[..., Any]) -> Callable[..., Any]:
         # If the method is a single request or a wait for an event, one of these runs it without a trio task.
-        make_request, next_event = Client.SINGLES.get(original), NEXT_EVENT_METHODS.get(original)
+        make_request = Client.SINGLES.get(original)
+        next_event = NEXT_EVENT_METHODS.get(original)
         accepts_keywords = keyword_checker(make_request)
         closes = is_close_method(original)
 

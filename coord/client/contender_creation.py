@@ -177,7 +177,8 @@ async def create_and_list(
 
     Raises like `Client.create`. If the parent could not be created, the error has the parent's path.
     """
-    connector, paths = client._connector, _Paths(client._chroot, prefix)
+    connector = client._connector
+    paths = _Paths(client._chroot, prefix)
     if data.__class__ is not bytes and data is not None:
         data = as_bytes(data, prefix, "create")
     if expected is Parent.UNKNOWN and data and len(data) > REPEATED_DATA_BYTES_MAX:

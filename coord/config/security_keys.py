@@ -133,7 +133,8 @@ def is_client_key(name: str) -> bool:
 def is_stricter(name: str, value: str, other: str) -> bool:
     """Whether `value` restricts access more than `other` does, as values of the key `name`."""
     if name == WHITELIST:
-        first, second = names(value) | {"srvr"}, names(other) | {"srvr"}  # srvr is always answered
+        first = names(value) | {"srvr"}  # srvr is always answered
+        second = names(other) | {"srvr"}
         return "*" not in first and ("*" in second or first < second)
     return strictness_of(name, value) > strictness_of(name, other)
 

@@ -54,7 +54,8 @@ def add_tls(settings: dict[str, Any], file: str, notes: Notes) -> None:
 def _warn_about_trust_store(tls: TlsSettings | None, notes: Notes) -> None:
     if tls is None or tls.trust_store is None or tls.client_auth is ClientAuth.NONE:
         return
-    file, authorities = tls.trust_store.file, create_server_context(tls).cert_store_stats()["x509_ca"]
+    file = tls.trust_store.file
+    authorities = create_server_context(tls).cert_store_stats()["x509_ca"]
     if authorities > _AUTHORITIES_MAX:
         notes.warning(
             f"{file}: a client certificate from any of {authorities} CAs is accepted; use a dedicated CA "

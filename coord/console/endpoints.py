@@ -97,7 +97,8 @@ class Console:
         ZooKeeper treats a wrong digest password as a different identity."""
         try:
             fields = await read_json_body(request)
-            user, password = get_str(fields, "user"), get_str(fields, "password")
+            user = get_str(fields, "user")
+            password = get_str(fields, "password")
             if not user or ":" in user:
                 raise invalid_argument("user", "a name without a colon")
             fields.setdefault("scheme", "digest")

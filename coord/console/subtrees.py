@@ -56,7 +56,8 @@ class Original(NamedTuple):
 async def delete(zk: Client, fields: Fields, progress: Progress) -> None:
     """Delete a znode and its descendants. The request's `below` field is the number of descendants that the
     user confirmed, and the request fails if there are more. `czxid` identifies the confirmed znode."""
-    path, descendants = get_str(fields, "path"), get_int(fields, "below", default=0)
+    path = get_str(fields, "path")
+    descendants = get_int(fields, "below", default=0)
     await check_not_recreated(zk, path, get_zxid(fields, "czxid"))
     if descendants == 0:
         await zk.delete(path, version=get_int(fields, "version"))

@@ -56,7 +56,8 @@ def _requested_acl(fields: Fields) -> Sequence[ACL] | None:
 
 async def set_data(zk: Client, fields: Fields) -> dict[str, Any]:
     """Replace a znode's data."""
-    path, version = get_str(fields, "path"), get_int(fields, "version")
+    path = get_str(fields, "path")
+    version = get_int(fields, "version")
     if await is_recreated(zk, path, get_zxid(fields, "czxid")):
         raise ApiError(409, "bad_version", "another client deleted and recreated this znode")
     return {"stat": stat_json(await zk.set(path, get_bytes(fields), version=version))}
@@ -101,7 +102,8 @@ def set_acl_endpoint(console: Console) -> Endpoint:
             acl = get_acl(fields)
             version = get_int(fields, "version")
             czxid = get_zxid(fields, "czxid")
-            is_confirmed, recursive = get_bool(fields, "even_without_me"), get_bool(fields, "below")
+            is_confirmed = get_bool(fields, "even_without_me")
+            recursive = get_bool(fields, "below")
         except ApiError as api_error:
             return api_error.response()
 

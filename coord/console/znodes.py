@@ -154,7 +154,8 @@ def acl_json(entry: ACL) -> dict[str, str]:
 
 # -- the table of children --------------------------------------------------------------------------
 
-PREVIEW_LENGTH, PREVIEWED_BYTES_MAX = 200, 16 * 1024
+PREVIEW_LENGTH = 200
+PREVIEWED_BYTES_MAX = 16 * 1024
 SORT_BY_STAT_MAX: Final = 10_000
 """The maximum number of children to sort by anything but the name, which needs one request per child."""
 STAT_BATCH_SIZE: Final = 500
@@ -170,7 +171,8 @@ SORT_KEYS: Final[Mapping[str, Callable[[Stat], int]]] = {
 
 async def read_table(zk: Client, query: Mapping[str, Any], cache: ChildListCache) -> dict[str, Any]:
     """Return the first `count` children whose names contain `find`, sorted by `order`, with data previews."""
-    path, term = get_str(query, "path"), get_str(query, "find", "").casefold()
+    path = get_str(query, "path")
+    term = get_str(query, "find", "").casefold()
     order = get_choice(query, "order", [BY_NAME, *SORT_KEYS])
     count = max(0, get_int(query, "count", default=50, maximum=PAGE_SIZE_MAX))
     listed = (await cache.get(zk, path)).names

@@ -203,7 +203,8 @@ class Message:
     def create(cls, record: BeatRecord, history: History, due_times: Sequence[datetime]) -> Self:
         """The message for the last of the entry's overdue times. As in Celery, it replaces the others."""
         _interrupt_open_runs(history)
-        first_ms, due_ms = milliseconds(due_times[0]), milliseconds(due_times[-1])
+        first_ms = milliseconds(due_times[0])
+        due_ms = milliseconds(due_times[-1])
         if len(due_times) > 1:
             last_ms = milliseconds(due_times[-2]) if len(due_times) <= TIMES_MAX else due_ms - 1
             history.add(skipped_range(first_ms, last_ms, "a later time was already due"))

@@ -28,7 +28,8 @@ _CREATES: Final = frozenset(map(int, (Op.CREATE, Op.CREATE2)))  # createContaine
 _UPDATES: Final = frozenset(map(int, (Op.DELETE, Op.SET_DATA, Op.SET_ACL)))
 _SESSION_OPS: Final = frozenset(map(int, (Op.CREATE_SESSION, Op.CLOSE_SESSION)))
 _EPHEMERAL_FLAGS: Final = frozenset(map(int, (CreateMode.EPHEMERAL, CreateMode.EPHEMERAL_SEQUENTIAL)))
-_MULTI, _CHECK = int(Op.MULTI), int(Op.CHECK)
+_MULTI = int(Op.MULTI)
+_CHECK = int(Op.CHECK)
 _CREATE_CONTAINER: Final = int(Op.CREATE_CONTAINER)
 
 

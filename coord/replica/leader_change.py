@@ -121,7 +121,8 @@ class LeaderChange:
     def _report_sessions(self, leader: int, connected_ids: tuple[int, ...]) -> None:
         """Tell the new leader which sessions are connected to this member and which were active. If this
         member was a leader before, also send the sessions' idle times that it measured."""
-        context, leader_acks = self.context, self.members.supports_touch_ack(leader)
+        context = self.context
+        leader_acks = self.members.supports_touch_ack(leader)
         context.sessions.follow(connected_ids, context.now_ms, answers=leader_acks)
         send_to_leader(context.peer, ReportSessions(connected_ids))
         context.send_session_report()

@@ -63,7 +63,8 @@ class Distribution(Summary):
         """Return the smallest value that at least `share` of the values do not exceed; None if empty."""
         before = self.checkpoints[0] if recent else {}
         counts = {value: count - before.get(value, 0) for value, count in self.counts.items()}
-        rank, cumulative = share * sum(counts.values()), 0
+        rank = share * sum(counts.values())
+        cumulative = 0
         for value in sorted(filter(counts.get, counts)):
             cumulative += counts[value]
             if cumulative >= rank:

@@ -36,7 +36,8 @@ def der_elements(data: bytes) -> Iterator[Element]:
     while start < len(data):
         if data[start] & 0x1F == 0x1F or start + 1 == len(data):
             raise ValueError("not DER: a tag of several bytes, or no length")
-        begin, length = start + 2, data[start + 1]
+        begin = start + 2
+        length = data[start + 1]
         if length >= 0x80:
             count = length & 0x7F
             if not 1 <= count <= 4:

@@ -48,7 +48,8 @@ class DigestServer:
         """Return the challenge, and in the second step the server's proof. Raises `SaslFailed`."""
         self._steps += 1
         if self._steps == 1:  # ZooKeeper ignores the first token, too
-            realm, nonce = _quoted(self._realm.encode()), _quoted(self._nonce)
+            realm = _quoted(self._realm.encode())
+            nonce = _quoted(self._nonce)
             return b"realm=%b,nonce=%b,charset=utf-8,algorithm=md5-sess" % (realm, nonce)
         if self._steps > 2:
             raise SaslFailed("received a token after the end of the exchange")
@@ -121,7 +122,8 @@ class DigestClient:
         return None
 
     def _respond(self, directives: Mapping[str, bytes]) -> bytes:
-        nonce, realm = directives.get("nonce"), _text(directives, "realm")
+        nonce = directives.get("nonce")
+        realm = _text(directives, "realm")
         if not nonce or directives.get("algorithm") != b"md5-sess":
             raise SaslFailed("the server does not support DIGEST-MD5")
         if b"auth" not in re.split(rb"[\s,]+", directives.get("qop", b"auth")):

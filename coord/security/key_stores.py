@@ -398,7 +398,8 @@ def _decrypt_key(protected: bytes, secret: bytes) -> bytes:
     """Decrypt a key, which is XORed with a chain of hashes of the password and the previous hash."""
     _, encrypted = der_sequence(protected)
     salt, body = encrypted.content[:_SALT_BYTES], encrypted.content[_SALT_BYTES:-_HASH_BYTES]
-    stream, link = bytearray(), salt
+    stream = bytearray()
+    link = salt
     while len(stream) < len(body):
         link = hashlib.sha1(secret + link).digest()
         stream += link

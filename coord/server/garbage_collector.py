@@ -26,7 +26,8 @@ _FULL_OBJECTS: Final = 1000 * 11 * 3
 def tuned_collector() -> Iterator[Callable[[], None]]:
     """Disable the collector, and yield a function to call once the state is loaded. That function enables the
     tuned collector. The previous settings are restored after the block."""
-    before, was_enabled = gc.get_threshold(), gc.isenabled()
+    before = gc.get_threshold()
+    was_enabled = gc.isenabled()
     gc.disable()
 
     def loaded() -> None:

@@ -109,7 +109,8 @@ async def save_watermark_periodically(
                 await _save_watermark(directory, zxid, activity, pinned, sync=sync)
                 saved = zxid
             if sync:
-                synced, sync_at = zxid, trio.current_time() + WATERMARK_SYNC_SECONDS
+                synced = zxid
+                sync_at = trio.current_time() + WATERMARK_SYNC_SECONDS
     finally:
         zxid = peer.status().durable_watermark or saved
         if zxid != synced:

@@ -151,7 +151,8 @@ def sum_of_hashes(paths: Iterable[str], nodes: Mapping[str, Node], lifetimes: Ma
 def sum_of_sibling_hashes(node: Node, contents: Mapping[str, bytes | None]) -> int:
     """Return the sum of `hash_of` over new znodes that differ from `node` only in their path and data."""
     fields = node.czxid, node.mzxid, node.version, node.aversion, node.owner, node.acl.crc
-    null_crc, first_crc = crc32(pack_first(*fields, True)), crc32(pack_first(*fields, False))
+    null_crc = crc32(pack_first(*fields, True))
+    first_crc = crc32(pack_first(*fields, False))
     second_crc = crc32(pack_second(node.ctime, node.mtime, node.pzxid, node.creates, NO_LIFETIME))
     names = list(map(str.encode, contents))
     lows = [null_crc if data is None else crc32(data, first_crc) for data in contents.values()]

@@ -77,7 +77,8 @@ class Paginator:
         return page, b""
 
     def _listing(self, path: str, zxid: int, until: int) -> _Listing:
-        node, listing = self._nodes[path], self._listings.pop(path, None)
+        node = self._nodes[path]
+        listing = self._listings.pop(path, None)
         if path in self._unsorted:
             self.sort(path)
         # The list is outdated if it may lack a child that was created before the first page.
@@ -92,7 +93,8 @@ class Paginator:
     def _index_after(self, czxid: int, listing: _Listing) -> int:
         """Find the first child with a later czxid by binary search, skipping children that were deleted."""
         nodes, paths = self._nodes, listing.paths
-        low, high = 0, len(paths)
+        low = 0
+        high = len(paths)
         while low < high:
             index = middle = (low + high) // 2
             while index < high and not _is_in_order(nodes.get(paths[index]), listing):
@@ -105,7 +107,8 @@ class Paginator:
 
     def sort(self, path: str) -> None:
         self._unsorted.pop(path, None)
-        nodes, node = self._nodes, self._nodes.get(path)
+        nodes = self._nodes
+        node = self._nodes.get(path)
         if node is not None and node.children:
             node.children = dict.fromkeys(sorted(node.children, key=lambda child: nodes[child].czxid))
 

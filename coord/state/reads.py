@@ -150,7 +150,8 @@ def _get_children2(machine: Machine, watches: Watches[Any], caller: Caller, path
 
 def _get_children_page(machine: Machine, watches: Watches[Any], caller: Caller, body: bytes) -> bytes:
     """Return one page of the children, and a cursor for the next page (a coord extension)."""
-    request, tree = ChildrenPageRequest.from_bytes(body), machine.tree
+    request = ChildrenPageRequest.from_bytes(body)
+    tree = machine.tree
     path = request.path or ROOT
     node = _readable(tree, caller, path)
     if request.limit <= 0:
@@ -165,8 +166,10 @@ def _select_children(
     machine: Machine, watches: Watches[Any], caller: Caller, body: bytes
 ) -> ReadSteps[bytes]:
     """Return the few children that a lock or a queue needs (a coord extension)."""
-    request, tree = ChildrenSelectionRequest.from_bytes(body), machine.tree
-    path, selector = request.path or ROOT, request.selector
+    request = ChildrenSelectionRequest.from_bytes(body)
+    tree = machine.tree
+    path = request.path or ROOT
+    selector = request.selector
     if selector not in _SELECTORS:
         return _get_children2(machine, watches, caller, path, request.watch) + _LAST_PAGE
     if request.count < 0:
@@ -203,7 +206,8 @@ def _watch_newest(tree: Tree, watches: Watches[Any], caller: Caller, parent: Nod
 def ends_of_siblings(tree: Tree, deleted: str) -> bytes:
     """Encode the selection `ENDS` of a deleted znode's parent, for the event of the deletion. Return b"" if
     the znode had no sequence number, if some client may not read the parent, or if the list is not cheap."""
-    path, indexes = parent_of(deleted), tree.child_indexes
+    path = parent_of(deleted)
+    indexes = tree.child_indexes
     node = tree.nodes.get(path)
     if node is None or not node.acl.anyone & _READ or not deleted[-1].isdigit():
         return b""
@@ -292,7 +296,8 @@ def _get_ephemerals(
 ) -> ReadSteps[bytes]:
     """List the ephemeral znodes of the client's session. The prefix may end in the middle of a name."""
     prefix = (GetEphemeralsRequest.from_bytes(body).prefix or "").strip()
-    own, packed = tuple(machine.tree.ephemerals.get(caller.session_id, ())), list[bytes]()
+    own = tuple(machine.tree.ephemerals.get(caller.session_id, ()))
+    packed = list[bytes]()
     for first in range(0, len(own), READ_STEP):
         paths = own[first : first + READ_STEP]
         packed += [pack_ustring(path) for path in paths if path.startswith(prefix)]
@@ -320,7 +325,8 @@ def _multi_read(machine: Machine, watches: Watches[Any], caller: Caller, body: b
         if not len(operations) % READ_STEP:
             yield STEP_COST
     results: list[tuple[int, int, bytes]] = []
-    size, cost = 0, len(operations)
+    size = 0
+    cost = len(operations)
     for op, request in operations:  # without a yield, so that all see the same state
         answer = _get_data if op == Op.GET_DATA else _get_children
         try:
@@ -436,10 +442,12 @@ def _estimate_children(machine: Machine, _caller: Caller, body: bytes) -> int:
 
 
 def _estimate_selection(machine: Machine, body: bytes) -> int:
-    node, at = node_in(machine.tree, body), int.from_bytes(body[:4]) + _PAGE_BYTES
+    node = node_in(machine.tree, body)
+    at = int.from_bytes(body[:4]) + _PAGE_BYTES
     if node is None or node.children is None:
         return 0
-    selector, count = int.from_bytes(body[at : at + 4]), int.from_bytes(body[at + 4 : at + 8])
+    selector = int.from_bytes(body[at : at + 4])
+    count = int.from_bytes(body[at + 4 : at + 8])
     listed = min(count, len(node.children)) if selector in _SELECTORS else len(node.children)
     backlog = machine.tree.child_indexes.backlog(node, selector)
     return backlog // _SORTED_PER_COST + listed * (_CHILD_BYTES + len(body)) // CHILD_BYTES_PER_COST
@@ -464,7 +472,8 @@ def _estimate_acl(machine: Machine, _caller: Caller, body: bytes) -> int:
 
 def _estimate_descendants(machine: Machine, _caller: Caller, body: bytes) -> int:
     """The size of a subtree is unknown, so the estimate is an upper bound."""
-    node, nodes = node_in(machine.tree, body), machine.tree.nodes
+    node = node_in(machine.tree, body)
+    nodes = machine.tree.nodes
     return 0 if node is None or not node.children or node is nodes[ROOT] else len(nodes) // PATHS_PER_COST
 
 

@@ -138,7 +138,8 @@ class ChildIndexes:
         """Do one step of the work that `select` needs first. Return True if no more is needed."""
         if parent.children is None or len(parent.children) <= FEW_CHILDREN:
             return True
-        indexes, by_name = self.indexed.setdefault(parent, {}), selector == ChildSelector.FIRST
+        indexes = self.indexed.setdefault(parent, {})
+        by_name = selector == ChildSelector.FIRST
         if (index := indexes.get(by_name)) is None:
             index = indexes[by_name] = _Index(parent.children, str if by_name else self._series_key)
         index.sort_pending()

@@ -137,7 +137,8 @@ def load(chunks: Iterable[bytes]) -> State:
 
 
 def _load(chunks: Iterable[bytes]) -> State:
-    tree, sessions = Tree(), Sessions()
+    tree = Tree()
+    sessions = Sessions()
     decoded = map(cbor2.loads, chunks)
     header = read_header(next(decoded, [None]))
     tree.ttl_enabled, tree.quotas_enforced = header.ttl_enabled, header.quotas_enforced

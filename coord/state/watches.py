@@ -244,7 +244,8 @@ class Watches(Generic[W]):
     # -- the tables -------------------------------------------------------------------------------------
 
     def _add(self, kind: int, added: Sequence[str], watcher: W) -> None:
-        paths, table = self.watchers.get(watcher), self._tables[kind]
+        paths = self.watchers.get(watcher)
+        table = self._tables[kind]
         if paths is None:
             paths = self.watchers[watcher] = _Paths()
         for path in added:

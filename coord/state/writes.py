@@ -251,7 +251,8 @@ def _create_siblings(
     op, (path, _, raw_acl, flags) = operations[done - 1]
     if flags or tree.quotas_enforced or tree.has_quotas:  # only flags 0 mean a plain persistent znode
         return ()
-    nodes, slash = tree.nodes, path.rfind("/") + 1
+    nodes = tree.nodes
+    slash = path.rfind("/") + 1
     first = nodes[path]
     prefix = path[:slash]
     contents: dict[str, bytes | None] = {}
@@ -308,7 +309,8 @@ def set_acl(tree: Tree, txn: Txn, body: bytes) -> bytes:
 
 def remove(tree: Tree, txn: Txn, path: str) -> None:
     """Delete the znode at `path`, which must exist, and record the changes for watchers."""
-    node, parent_path = tree.nodes[path], parent_of(path)
+    node = tree.nodes[path]
+    parent_path = parent_of(path)
     tree.remove(path, txn.zxid)
     txn.changes += deletion(path, node, parent_path, tree.nodes[parent_path])
 

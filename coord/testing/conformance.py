@@ -62,7 +62,8 @@ def _at_each_request(scene: Scene, program: str = "use", order: int = 1, **optio
         if scene.actors:
             scene.reset()
         scene.peer("allow")
-        request, actor = scene.portal.call_sync(scene.proxy.hold, index), scene.start(program, **options)
+        request = scene.portal.call_sync(scene.proxy.hold, index)
+        actor = scene.start(program, **options)
         scene.wait(partial(_has_sent_or_finished, request, actor), "the request")
         actor.fault_at_request = index + 1  # for messages
         yield actor
@@ -106,7 +107,8 @@ def an_operation_in_progress_raises_or_completes(scene: Scene) -> None:
 def a_waiter_that_missed_its_turn_raises_or_enters(scene: Scene) -> None:
     rival = scene.peer("occupy")
     scene.wait(lambda: rival.entries or rival.done, "the peer that makes the subject wait")
-    before, waiter = scene.proxy.requests, scene.start()
+    before = scene.proxy.requests
+    waiter = scene.start()
     scene.wait(lambda: waiter.done or scene.proxy.requests > before, "the first request")
     scene.settle()
     scene.portal.call_sync(scene.proxy.disconnect)

@@ -124,7 +124,8 @@ class Scene:
         actor = Actor(entries=[], done=False, error=None, scope=trio.CancelScope())
         timeout = trio.CancelScope()  # it has no deadline, so that the recipe's sleeps do not count
         actor.expire_timeout = partial(self.portal.call_sync, timeout.cancel)
-        function, zk = self._programs[program], self._peers if as_peer else self._subject
+        function = self._programs[program]
+        zk = self._peers if as_peer else self._subject
 
         async def run() -> None:
             try:

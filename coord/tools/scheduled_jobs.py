@@ -132,10 +132,8 @@ async def job_at(reader: JobReader, path: str) -> StoredJob | None:
     parent, _, name = path.rstrip("/").rpartition("/")
     if not name:
         return None
-    own, entry = (
-        await read_jobs(reader, [f"{parent}/{name}"]),
-        await read_jobs(reader, [f"{parent}/{ENTRIES}/{name}"]),
-    )
+    own = await read_jobs(reader, [f"{parent}/{name}"])
+    entry = await read_jobs(reader, [f"{parent}/{ENTRIES}/{name}"])
     return next(iter([*own, *(job for job in entry if job.kind == CELERY)]), None)
 
 
@@ -149,7 +147,8 @@ async def read_jobs(reader: JobReader, paths: Sequence[str]) -> list[StoredJob]:
         if node is None:
             continue
         runs, schedules = _history(history[0] if history else b"")
-        name, summary = path.rpartition("/")[2], _summary(node[0])
+        name = path.rpartition("/")[2]
+        summary = _summary(node[0])
         if (entry := _beat_record(node[0])) is not None:
             jobs.append(_job(CELERY, path, str(entry.name), _with_latest(runs, _last_task(entry)), schedules))
         elif runs:

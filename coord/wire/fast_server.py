@@ -41,7 +41,8 @@ def unpack_operations(body: bytes, position: int, operations: list[tuple[int, An
     `records.operations_of`, except that a create's request is a `Create` tuple. The loop avoids function
     calls for creates, because a starting server may replay a million of them.
     """
-    acl, acl_bytes = OPEN_ACL, len(OPEN_ACL)  # the previous create's encoded ACL, and its length
+    acl = OPEN_ACL  # the previous create's encoded ACL
+    acl_bytes = len(OPEN_ACL)
     try:
         for _ in range(count):
             op, done, _ = _unpack_header(body, position)

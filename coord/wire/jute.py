@@ -122,7 +122,8 @@ class Reader:
         strings = []
         if count < -1 or count > len(data) - self.position:
             raise self._short(f"a vector of {count} items")
-        position, size = self.position, len(data)
+        position = self.position
+        size = len(data)
         try:
             for _ in range(count):
                 start = position + 4

@@ -50,7 +50,8 @@ class LineageTracker:
         return max(self._watermark, self._history.committed)
 
     def lineage(self, current_epoch: int) -> Lineage:
-        ends, tags = list(self._history.ends), _tags_of(self._saved)
+        ends = list(self._history.ends)
+        tags = _tags_of(self._saved)
         first = epoch_of(ends[0])
         if first in tags:  # otherwise an unknown part lies between the saved epochs and the log
             ends[:0] = [end for end in self._saved.ends if epoch_of(end) < first]
@@ -134,9 +135,11 @@ def _branch_age(lineage: Lineage, other: Lineage) -> tuple[int, int]:
 
 def _missing(lineage: Lineage, other: Lineage, upto: int) -> Iterator[tuple[int, int]]:
     """Yield the last zxid and tag of each epoch of `other`, up to `upto`, that `lineage` lacks in part."""
-    ends, tags = {epoch_of(end): end for end in lineage.ends}, _tags_of(lineage)
+    ends = {epoch_of(end): end for end in lineage.ends}
+    tags = _tags_of(lineage)
     for end, tag in _epochs_with_entries(other):
-        epoch, zxid = epoch_of(end), min(end, upto)
+        epoch = epoch_of(end)
+        zxid = min(end, upto)
         if epoch > epoch_of(upto) or not counter_of(zxid):
             return
         if covers(lineage, zxid) and (ends.get(epoch, 0) < zxid or _differ(tag, tags[epoch])):

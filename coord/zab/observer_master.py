@@ -195,7 +195,8 @@ class Routes:
 
     def register(self, master: Link, message: RegisterObserver) -> None:
         if not message.link:  # the observer has left this observer master
-            gone, hops = (message.member, master), self._next_hop.items()
+            gone = (message.member, master)
+            hops = self._next_hop.items()
             self._next_hop = {link: hop for link, hop in hops if (link.member, hop) != gone}
             return
         self._forget(message.member)

@@ -78,7 +78,8 @@ async def back_up(zk: Client, out: Output, *, file: str | None) -> None:
 
 
 async def _pull(pull: BackupPull, out: Output, file: str | None, write: Any) -> BackupResult:
-    reader, scanner = BackupReader(Path(file or "the backup")), SnapshotScanner()
+    reader = BackupReader(Path(file or "the backup"))
+    scanner = SnapshotScanner()
     data = await pull.receive()
     chunks = list(reader.feed(data))
     header = reader.header

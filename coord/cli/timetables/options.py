@@ -271,7 +271,8 @@ def _name_of_file(file: Path) -> str:
     """Return the name of the zone whose file is linked or copied to `file`, or "" if there is none."""
     if _is_zone(linked := os.path.realpath(file).partition("/zoneinfo/")[2]):
         return linked
-    content, known = _read(file), zoneinfo.available_timezones()
+    content = _read(file)
+    known = zoneinfo.available_timezones()
     for directory in map(Path, zoneinfo.TZPATH if content else ()):
         names = [name for name in known if _read(directory / name) == content]
         # Aliases have the same content. Prefer the usual name, and the same one on every machine.

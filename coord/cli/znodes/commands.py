@@ -109,7 +109,8 @@ async def ls(
     if with_stat:
         children, stat = await zk.children_with_stat(path, watch=watch)
     else:
-        children, stat = await _all_children(zk, path, watch), None
+        children = await _all_children(zk, path, watch)
+        stat = None
     out(ChildrenResult(path, sorted(children), stat))
     if watch:
         await out.report_watch(watch, path, children=True)

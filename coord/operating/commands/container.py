@@ -339,7 +339,8 @@ def _intended_variable(variable: str, value: str) -> str:
 def _warn_of_unknown(environment: Mapping[str, str]) -> None:
     for name, value in environment.items():
         if name not in _KNOWN and _is_server_variable(name, value):
-            near, key = closest_match(name, _SUPPORTED), _key_in(name, _ZOO_CFG_KEYS)
+            near = closest_match(name, _SUPPORTED)
+            key = _key_in(name, _ZOO_CFG_KEYS)
             if name in REPLACEMENTS:
                 hint = f"use {REPLACEMENTS[name]} instead"
             else:

@@ -51,7 +51,8 @@ def main(argv: Sequence[str]) -> int:
 
 def _send_when_started(options: argparse.Namespace, directory: Path) -> str:
     """Send the request as soon as the server is listening. Raises the errors of `send_command`."""
-    started, is_quiet = time.monotonic(), True
+    started = time.monotonic()
+    is_quiet = True
     while True:
         waited = time.monotonic() - started
         try:

@@ -74,7 +74,8 @@ def main(argv: Sequence[str], servers: str | None = None) -> int:
             return 1
         if replicas is None:
             return 0
-        request, server_exits = f"scale {replicas}", replicas > 0
+        request = f"scale {replicas}"
+        server_exits = replicas > 0
     members = call_server(options, "leave", lambda directory: send_command(directory, request))
     if members is None:
         return 1

@@ -56,7 +56,8 @@ class CannotBootstrap(CoordError):
 @asynccontextmanager
 async def answering_probes(config: Config, port: int, own_info: OwnPeerInfo) -> AsyncIterator[None]:
     """Answer probes as a non-member during the block. Raises `OSError` if the port is in use."""
-    me, tls = Identity(UNKNOWN_ID, config.member_secret), MemberTls(config, trio.current_time)
+    me = Identity(UNKNOWN_ID, config.member_secret)
+    tls = MemberTls(config, trio.current_time)
 
     async def handle(stream: trio.SocketStream) -> None:
         try:

@@ -141,7 +141,8 @@ class JoinedMember:
     async def _stay_fenced(self, disk: MemberDisk, port: int) -> None:
         """Serve no clients, but keep answering handshakes, so that the rival reports the conflict, too. The
         process stays alive, so that `/ready` can give the reason."""
-        reason, remedy = self._fenced, disk.how_to_recover()
+        reason = self._fenced
+        remedy = disk.how_to_recover()
         self._fenced = f"this member has stopped serving: {reason}; {remedy}"
         own_info = non_member_info(disk.owner.disk, self.probe.ensemble or disk.owner.ensemble)
         own_info = replace(own_info, join=str(self._discovery))
@@ -276,7 +277,8 @@ class JoinedMember:
 
         async def remove_member(zk: Client) -> None:
             nonlocal is_known
-            membership, records = await read_membership(zk), await DiskRecords.read(zk)
+            membership = await read_membership(zk)
+            records = await DiskRecords.read(zk)
             is_known = is_known or member in membership.members or member in records
             if not is_known:
                 ids = ", ".join(map(str, sorted(membership.members)))

@@ -143,7 +143,8 @@ def open_member_disk(config: Config) -> Iterator[MemberDisk]:
     """Lock the data directories. Raises `DirectoryInUse`, `WrongDisk` and `StorageFailed`."""
     assert config.data_dir is not None
     assert config.log_dir is not None
-    coord_dir, coord_log_dir = config.data_dir / COORD_DIR, config.log_dir / COORD_DIR
+    coord_dir = config.data_dir / COORD_DIR
+    coord_log_dir = config.log_dir / COORD_DIR
     with lock_directories(coord_dir, coord_log_dir):
         require_finished(coord_dir)
         owner = claim_disk(coord_dir, coord_log_dir, None)

@@ -181,7 +181,8 @@ def why_preferred(theirs: PeerInfo, mine: PeerInfo) -> str:
         return (
             "it is a later salvage or restore of the same data" if theirs.generation > mine.generation else ""
         )
-    their_voters, own_voters = len(_membership(theirs).voters), len(_membership(mine).voters)
+    their_voters = len(_membership(theirs).voters)
+    own_voters = len(_membership(mine).voters)
     if their_voters != own_voters:
         return f"it has {their_voters} voters, this one {own_voters}" if their_voters > own_voters else ""
     is_older = theirs.created and (theirs.created, theirs.ensemble) < (mine.created, mine.ensemble)

@@ -62,7 +62,8 @@ def next_change(
     configured = membership.members.get(me)
     if configured is not None and str(configured) == str(own_line):
         return None
-    joining, leaving = {me: own_line}, set[int]()
+    joining = {me: own_line}
+    leaving = set[int]()
     while (other := _conflicting_member(membership, joining, leaving)) is not None:
         if absent.get(other):
             leaving.add(other)  # It has lost its disk or host, and this member has its address.
@@ -168,7 +169,8 @@ class Reconciler:
         ):
             return False
         async with self._discovery.client(probed.members, replica.members.peer_info) as zk:
-            membership, records = await read_membership(zk), await DiskRecords.read(zk)
+            membership = await read_membership(zk)
+            records = await DiskRecords.read(zk)
             if self._me in membership.members:
                 await records.set_disk(self._me, self._disk.owner.disk)
                 await records.add_ensemble(replica.machine.ensemble)

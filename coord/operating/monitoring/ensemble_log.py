@@ -178,7 +178,8 @@ class RoleLog:
             self._log_looking("looking for a leader")
 
     def _log_looking(self, message: str, **details: object) -> None:
-        status, zxid = self._peer.status(), self._peer.history.durable
+        status = self._peer.status()
+        zxid = self._peer.history.durable
         details["round"] = status.round
         if status.may_vote:
             details |= {"vote_epoch": status.durable_epochs.current, "vote_zxid": f"0x{zxid:x}"}

@@ -180,7 +180,8 @@ class _Planner:
         removing = dict(record.removing)
         factor = len(record.target(min(record.replicas))) if record.replicas else 0
         for number, logs in sorted(partitions.items()):
-            key, turn = TopicPartition(topic, number), len(self.plan.states)
+            key = TopicPartition(topic, number)
+            turn = len(self.plan.states)
             recorded = record.replicas.get(number, ())
             ranking = _rank(logs, recorded, turn)
             if not recorded:

@@ -80,7 +80,8 @@ def add_removal(transaction: FencedTransaction, chroot: str, broker: int, remova
 
 async def retire_broker(zk: Client, chroot: str, broker: int) -> int:
     """Delete a broker's subscription, and return the number of removals that it had."""
-    path, dropped = chroot + removals_path(broker), set[str]()
+    path = chroot + removals_path(broker)
+    dropped = set[str]()
     while True:
         with Retry(NoNode, NotEmpty):
             if await zk.exists(chroot + broker_path(broker), linearizable=True) is not None:

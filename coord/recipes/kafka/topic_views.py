@@ -169,7 +169,8 @@ def _update_sorted(values: dict[K, V], changed: Iterable[K], value_of: Callable[
     differs = False
     added: dict[K, V] = {}
     for key in changed:
-        old, new = values.get(key), value_of(key)
+        old = values.get(key)
+        new = value_of(key)
         differs |= new != old
         if new is None:
             values.pop(key, None)

@@ -162,12 +162,14 @@ class JobSummary(NamedTuple):
         if not data:
             return cls()
         fields = parse_json_object(data) or {}
-        done, asked_ms = fields.get("done"), fields.get("asked_ms")
+        done = fields.get("done")
+        asked_ms = fields.get("asked_ms")
         names = _as_strings(done) if isinstance(done, list) else None
         if names is None or not isinstance(asked_ms, (int, type(None))):
             raise BadRecord(f"{path} does not contain a job record: {data[:40]!r}")
         requested = None if asked_ms is None else RequestTime(asked_ms)
-        worker_ms, leader = fields.get("worker_ms"), fields.get("leader")
+        worker_ms = fields.get("worker_ms")
+        leader = fields.get("leader")
         if requested is not None and isinstance(worker_ms, int) and isinstance(leader, int):
             requested = RequestTime(requested.server_ms, worker_ms, leader)
         return cls(names, requested, fields.get("recorded") is True or not names)

@@ -195,7 +195,8 @@ class PermitLog:
 
     async def write(self, snapshot: Snapshot, *, delete: str | None = None) -> None:
         """Store the entries of `snapshot`. Raises `BadVersion` if the log has changed since its read."""
-        path, data = self._settings.state_path, encode_json({**self._header, "log": snapshot.entries})
+        path = self._settings.state_path
+        data = encode_json({**self._header, "log": snapshot.entries})
         async with self._zk.transaction() as transaction:
             transaction.set(path, data, version=snapshot.version)
             if snapshot.version == -1:  # after a wraparound; -1 means "any", so check the next version

@@ -47,7 +47,8 @@ class Demand(NamedTuple):
 
     def in_guid(self, guid: UUID) -> UUID:
         """Return a UUID of version 8 (custom) that has this demand, and the last random bits of `guid`."""
-        wanted, held = min(self.wanted, _COUNT_MAX), min(self.held, _COUNT_MAX)
+        wanted = min(self.wanted, _COUNT_MAX)
+        held = min(self.held, _COUNT_MAX)
         return UUID(f"{wanted:06x}{held:06x}8{self.is_unbounded:x}{guid.hex[14:]}")
 
     @classmethod

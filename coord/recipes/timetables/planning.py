@@ -425,7 +425,8 @@ def pause_job(state: JobState, command: Command) -> Step:
 
 def resume_job(state: JobState, command: Command) -> Step:
     """Resume the job from the time of the command. The scheduled times that are still pending are skipped."""
-    now, pending = command.at_ms // 1000, list[int]()
+    now = command.at_ms // 1000
+    pending = list[int]()
     for text, cursor in _active_schedules(state.schedules, now).items():
         pending += cursor.backlog
         if (schedule := known_schedule(text)) is None:  # only the period is known

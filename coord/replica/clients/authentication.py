@@ -85,7 +85,8 @@ class Authenticator:
 
     def answer_packet(self, client: AuthenticatingClient, xid: int, body: bytes, received_at: int) -> None:
         """Reply to an AuthPacket, after all earlier requests have been answered."""
-        context, packet = client.context, AuthPacket.from_bytes(body)
+        context = client.context
+        packet = AuthPacket.from_bytes(body)
         if _expects_other_ensemble(packet, context.config, context.totals):
             # An error reply would be fatal for the client. Without one, it tries the next server.
             context.listener.on_auth_failed(client)

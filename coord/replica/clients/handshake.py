@@ -97,7 +97,8 @@ class Handshakes:
             self._admit(connection, request)
 
     def _admit(self, connection: Connection, request: ConnectRequest) -> None:
-        now_ms, resumes = self._context.now_ms, request.session_id != 0
+        now_ms = self._context.now_ms
+        resumes = request.session_id != 0
         if self.throttle.admits(now_ms, resumes=resumes, opens_local=self._config.local_sessions_enabled):
             if (created_at := self._creation_zxid(request.session_id)) <= self._peer.history.logged:
                 request.last_zxid_seen = max(request.last_zxid_seen, created_at)  # wait until it is applied

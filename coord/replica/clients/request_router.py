@@ -15,7 +15,8 @@ from coord.wire.log_entry import Request
 from coord.wire.records import Op
 from coord.zab.interfaces import Link
 
-_RECONFIG, _CLOSE_SESSION = int(Op.RECONFIG), int(Op.CLOSE_SESSION)
+_RECONFIG = int(Op.RECONFIG)
+_CLOSE_SESSION = int(Op.CLOSE_SESSION)
 
 
 class RequestRouter:

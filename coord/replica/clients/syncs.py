@@ -125,6 +125,7 @@ class Syncs:
     def _begin_round(self) -> None:
         role = self._peer.role
         if self._received and isinstance(role, Leading):
-            number, zxid = role.start_ping_round(), role.maybe_committed
+            number = role.start_ping_round()
+            zxid = role.maybe_committed
             self._in_round.extend((number, zxid, link, token) for link, token in self._received)
             self._received.clear()

@@ -71,7 +71,8 @@ def is_stale(ours: PeerInfo, theirs: PeerInfo) -> bool:
     If only one branch has changed the voters, that branch is the valid one. Otherwise the branch that wrote
     first after the divergence is valid, because a disk is restored after the original has continued.
     """
-    we_changed, they_changed = _has_changed_voters(ours, theirs), _has_changed_voters(theirs, ours)
+    we_changed = _has_changed_voters(ours, theirs)
+    they_changed = _has_changed_voters(theirs, ours)
     if we_changed != they_changed:
         return they_changed
     return is_later_branch(parse_lineage(ours.lineage), parse_lineage(theirs.lineage))
@@ -122,7 +123,8 @@ class DivergenceMonitor:
 
     def _compare(self, own_info: PeerInfo, member: int, other: PeerInfo, now_ms: int) -> str:
         status = self._peer.status()
-        ours, theirs = status.lineage, parse_lineage(other.lineage)
+        ours = status.lineage
+        theirs = parse_lineage(other.lineage)
         if other.ensemble != own_info.ensemble or not have_diverged(ours, theirs, status.complete_before):
             return ""
         stale = is_stale(own_info, other)

@@ -252,7 +252,8 @@ async def _authenticate_opener(
     on_answer: OnAnswer,
 ) -> PeerInfo:
     """Complete the acceptor's side after the first message, and return the opener's `PeerInfo`."""
-    mine, theirs = own_info(), PeerInfo()
+    mine = own_info()
+    theirs = PeerInfo()
     async with _sending_rejection(stream):
         # Above feature level 1, the configuration is replicated.
         accepts_any_id = mine.feature_level > 1 and opening.supports_peer_info

@@ -73,7 +73,8 @@ class MemberAddresses:
     def _own_lists(self) -> list[Mapping[int, Member]]:
         """Return this server's member lists: the one in the log, the one in zoo.cfg, and the copy saved
         outside the data directory if it is newer than the log's."""
-        present, saved = self._deployment.recorded(), self._config.kept_members
+        present = self._deployment.recorded()
+        saved = self._config.kept_members
         lists = [present.members, self._config.members]
         return [*lists, saved.members] if saved and saved.version > present.version else lists
 
@@ -205,7 +206,8 @@ class UpstreamChooser:
 def pick_follower(observer: int, search: int, followers: Collection[int]) -> int:
     """Return the follower that an observer tries in round `search`, counted from 0. Successive rounds try all
     followers. Observers that lose the same follower move to different ones."""
-    others, count = list(followers), len(followers)
+    others = list(followers)
+    count = len(followers)
     first = others.pop(observer % count)
     offset = search % count
     return others[(observer // count + offset) % len(others)] if offset else first

@@ -117,7 +117,8 @@ class MemberTls:
         """Start TLS on an outgoing connection to `host`, if `sslQuorum` is set. Raises `PeerRejected`."""
         if self._connecting is None:
             return stream
-        context, name = self._connecting.at(self._seconds()), name_to_check(host)
+        context = self._connecting.at(self._seconds())
+        name = name_to_check(host)
         layer = TlsLayer(context, server_side=False, server_hostname=name)
         with trio.move_on_after(PEER_HANDSHAKE_SECONDS):
             return await _complete_tls_handshake(

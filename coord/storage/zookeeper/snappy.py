@@ -48,7 +48,8 @@ def _decompress(block: bytes) -> bytes:
     out = bytearray()
     while position < len(block):
         tag = block[position]
-        kind, size = tag & 3, (tag >> 2) + 1
+        kind = tag & 3
+        size = (tag >> 2) + 1
         position += 1
         if kind == 0:  # a literal; the kinds 1 to 3 are copies
             if size > 60:  # the length is in the next `size - 60` bytes
@@ -59,7 +60,8 @@ def _decompress(block: bytes) -> bytes:
             position += size
             continue
         if kind == 1:
-            size, distance = (tag >> 2 & 7) + 4, (tag >> 5) << 8 | block[position]
+            size = (tag >> 2 & 7) + 4
+            distance = (tag >> 5) << 8 | block[position]
             position += 1
         else:
             width = 2 if kind == 2 else 4

@@ -99,7 +99,8 @@ class Snapshot:
 
     def _read_end(self) -> None:
         stream = self._stream
-        start, remaining = stream.offset, stream.remaining(_DIGEST_BYTES + _LAST_ZXID_BYTES + 1)
+        start = stream.offset
+        remaining = stream.remaining(_DIGEST_BYTES + _LAST_ZXID_BYTES + 1)
         if remaining not in (0, _DIGEST_BYTES, _LAST_ZXID_BYTES, _DIGEST_BYTES + _LAST_ZXID_BYTES):
             raise StorageDamaged(
                 stream.path, start, "the data after the znodes is truncated or from a later version"

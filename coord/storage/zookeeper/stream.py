@@ -13,7 +13,8 @@ from zlib import adler32
 from coord.storage.files import StorageDamaged
 
 _PIECE_BYTES: Final = 1024 * 1024
-_INT, _LONG = Struct(">i"), Struct(">q")
+_INT = Struct(">i")
+_LONG = Struct(">q")
 
 
 class Readable(Protocol):
@@ -58,7 +59,8 @@ class Stream:
         return None if length == -1 else self.read_bytes(length)
 
     def read_string(self) -> str:
-        start, raw = self.offset, self.read_buffer()
+        start = self.offset
+        raw = self.read_buffer()
         try:
             return decode_string(raw or b"")
         except UnicodeError as error:

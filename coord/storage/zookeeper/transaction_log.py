@@ -90,7 +90,8 @@ def _read_large(file: BinaryIO, length: int) -> bytes:
 def _check_torn_write(path: Path, file: BinaryIO, offset: int) -> None:
     """Raise `StorageDamaged` if complete entries follow the incomplete one at `offset`."""
     file.seek(offset)
-    pieces, zeros = [], bytes(_PIECE_BYTES)
+    pieces = []
+    zeros = bytes(_PIECE_BYTES)
     while piece := file.read(_PIECE_BYTES):
         if piece != zeros[: len(piece)]:
             pieces.append(piece)

@@ -64,7 +64,8 @@ def inherit_owner(fd: int, path: Path) -> None:
     """
     if os.geteuid() != 0:
         return
-    owner, created = path.parent.stat(), os.fstat(fd)
+    owner = path.parent.stat()
+    created = os.fstat(fd)
     has_one_name = created.st_nlink == 1 or stat.S_ISDIR(created.st_mode)
     is_same_file = has_one_name and os.path.samestat(created, path.lstat())
     if is_same_file and (owner.st_uid, owner.st_gid) != (created.st_uid, created.st_gid):
@@ -100,7 +101,8 @@ def describe_wrong_owner(path: Path) -> str:
     For a missing file, describe its nearest existing ancestor."""
     existing = next((candidate for candidate in (path, *path.parents) if os.path.exists(candidate)), path)
     try:
-        owner, current = existing.stat().st_uid, os.geteuid()
+        owner = existing.stat().st_uid
+        current = os.geteuid()
     except OSError:
         return ""
     if owner == current:

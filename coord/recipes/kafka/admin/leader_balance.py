@@ -41,7 +41,8 @@ class LeaderBalance:
     def _path_from(self, source: int) -> list[int]:
         """Return the shortest chain of brokers that can each pass a partition to the next, and whose last
         broker leads at least two partitions fewer than `source`. The list is empty if there is none."""
-        paths, seen = deque([[source]]), {source}
+        paths = deque([[source]])
+        seen = {source}
         while paths:
             path = paths.popleft()
             shared = self._shared[path[-1]]

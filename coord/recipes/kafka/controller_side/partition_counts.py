@@ -58,7 +58,8 @@ class PartitionCounts:
     ) -> tuple[bool, ...]:
         if self._cache.replicas(key) is None:
             return (False,) * len(CONDITIONS)
-        record, stored = self._cache.topics[key.topic].record, self._cache.states.get(key)
+        record = self._cache.topics[key.topic].record
+        stored = self._cache.states.get(key)
         state = None if stored is None else stored.state
         report = report_partition(record, key.partition, state, live, minimums)
         return report.is_offline, report.is_under_replicated, report.is_moving, report.is_under_min_isr
@@ -67,12 +68,14 @@ class PartitionCounts:
         if (notifier := self._notifier) is None:
             return
         for condition, partitions in self._partitions.items():
-            before, count = self._reported.get(condition), len(partitions)
+            before = self._reported.get(condition)
+            count = len(partitions)
             if condition == "offline":
                 count += sum(max(1, len(numbers)) for numbers in self._damaged.values())
             if count != before:
                 self._reported[condition] = count
-                chroot, change = self._cache.chroot or "/", count - (before or 0)
+                chroot = self._cache.chroot or "/"
+                change = count - (before or 0)
                 if condition == "under_min_isr":
                     notifier.notify(notifier.observer.under_min_isr_counted, chroot, count, change)
                 else:

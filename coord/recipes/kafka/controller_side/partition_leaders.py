@@ -229,7 +229,8 @@ class LeaderElector:
 
     def _decide(self, key: TopicPartition) -> tuple[Decision | None, bool]:
         """Return the change that the partition needs, if any, and whether that is the final one."""
-        replicas, stored = self._cache.replicas(key), self._cache.states.get(key)
+        replicas = self._cache.replicas(key)
+        stored = self._cache.states.get(key)
         if replicas is None or key in self._cache.damaged_states or self.has_later_epoch(key):
             return None, True
         if stored is None and key.topic in self._doomed:
@@ -285,7 +286,8 @@ class LeaderElector:
     async def _write(self, decisions: Sequence[Decision]) -> None:
         if not decisions:
             return
-        cache, transaction = self._cache, self._term.transaction()
+        cache = self._cache
+        transaction = self._term.transaction()
         updates = [decision for decision in decisions if decision.old is not None]
         creations = [decision for decision in decisions if decision.old is None]
         departures = {}
@@ -305,7 +307,8 @@ class LeaderElector:
 
     async def _add_creations(self, transaction: FencedTransaction, creations: Sequence[Decision]) -> None:
         """The parents are created in the same transaction, so nothing reappears below a deleted topic."""
-        chroot, keys = self._cache.chroot, [decision.key for decision in creations]
+        chroot = self._cache.chroot
+        keys = [decision.key for decision in creations]
         parents = [chroot + partitions_path(topic) for topic in dict.fromkeys(key.topic for key in keys)]
         parents += [chroot + partition_path(*key) for key in keys]
         for path, node in zip(parents, await get_many(self._cache.zk, parents), strict=True):
@@ -355,7 +358,8 @@ class LeaderElector:
         """Report the writes that were applied although their reply was lost."""
         applied = []
         for key in keys:
-            decision, stored = self._unconfirmed.pop(key, None), self._cache.states.get(key)
+            decision = self._unconfirmed.pop(key, None)
+            stored = self._cache.states.get(key)
             if decision is not None and stored is not None and stored.state == decision.new:
                 applied.append(decision)
                 if key in self._bounced_before_write:
@@ -375,7 +379,8 @@ class LeaderElector:
         self._offline.update(offline)
 
     def _is_offline(self, key: TopicPartition) -> bool:
-        replicas, stored = self._cache.replicas(key), self._cache.states.get(key)
+        replicas = self._cache.replicas(key)
+        stored = self._cache.states.get(key)
         if replicas is None or key.topic in self._doomed or key in self._cache.damaged_states:
             return False
         if stored is None:

@@ -276,7 +276,12 @@ class LiveView:
         lines = Text(no_wrap=True, overflow="crop")
         for step in self._steps[first : first + shown]:
             title = step.title if len(step.title) <= width else step.title[: width - 1] + "…"
-            style = "bold" if step is current else "dim" if step.seconds is None else ""
+            if step is current:
+                style = "bold"
+            elif step.seconds is None:
+                style = "dim"
+            else:
+                style = ""
             mark = "▸" if step is current and not step.failed else _mark(step)
             lines.append(f" {mark}  {title:<{width}} {_time(step):>8}\n", style)
         lines.rstrip()
@@ -304,7 +309,9 @@ def _wrapped(prefix: str, text: str) -> str:
 
 
 def _mark(step: StepLike) -> str:
-    return "✗" if step.failed else "·" if step.seconds is None else "✓"
+    if step.failed:
+        return "✗"
+    return "·" if step.seconds is None else "✓"
 
 
 def _time(step: StepLike) -> str:

@@ -122,11 +122,10 @@ def _check_stores(tls: TlsSettings, prefix: str, where: Mapping[str, str]) -> No
         raise ConfigError(f"{where['keyStore']}: requires {missing}")
     if tls.trust_store is None and tls.client_auth is ClientAuth.NEED:
         missing = f"{prefix}trustStore.location=FILE, with the trusted CA certificates"
-        hint = (
-            f"; to accept clients without a certificate, set {prefix}clientAuth=none"
-            if prefix == CLIENTS
-            else ""
-        )
+        if prefix == CLIENTS:
+            hint = f"; to accept clients without a certificate, set {prefix}clientAuth=none"
+        else:
+            hint = ""
         raise ConfigError(f"{where['trustStore']}: requires {missing}{hint}")
 
 
@@ -144,11 +143,10 @@ def _warn_about_key_usage(tls: TlsSettings, prefix: str, notes: Notes) -> None:
     authentication."""
     uses = [(tls.key_store, Purpose.SERVER, "server", "")]
     if prefix == MEMBERS and tls.client_auth is not ClientAuth.NONE:
-        hint = (
-            ""
-            if tls.connecting_key_store
-            else f"; set {prefix}client.keyStore.location= for outgoing connections"
-        )
+        if tls.connecting_key_store:
+            hint = ""
+        else:
+            hint = f"; set {prefix}client.keyStore.location= for outgoing connections"
         uses.append((tls.connecting_key_store or tls.key_store, Purpose.CLIENT, "client", hint))
     for store, purpose, role, hint in uses:
         with suppress(ValueError):

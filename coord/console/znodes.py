@@ -84,11 +84,10 @@ async def read_children(zk: Client, query: QueryParams, cache: ChildListCache) -
     paths = [f"{prefix}/{name}" for name in page]
     stats = await for_each(paths, zk.exists)
     requested = set(query.getlist("find"))
-    positions = (
-        {name: position for position, name in enumerate(listed.names) if name in requested}
-        if requested
-        else {}
-    )
+    if requested:
+        positions = {name: position for position, name in enumerate(listed.names) if name in requested}
+    else:
+        positions = {}
     return {
         "path": path,
         "stat": stat_json(listed.stat),

@@ -73,11 +73,9 @@ class DigestServer:
             ):
                 self.user = user
                 return b"rspauth=" + proof.of(b":" + uri)
-        raise SaslFailed(
-            f"wrong password for user {_for_log(user)}"
-            if password is not None
-            else f"unknown user {_for_log(user)}"
-        )
+        if password is not None:
+            raise SaslFailed(f"wrong password for user {_for_log(user)}")
+        raise SaslFailed(f"unknown user {_for_log(user)}")
 
     def _check(self, directives: Mapping[str, bytes]) -> None:
         """Raise `SaslFailed` unless the response fits the challenge. ZooKeeper ignores the URI's case."""

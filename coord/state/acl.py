@@ -108,11 +108,11 @@ class AccessList:
         for identity in identities:
             if identity.scheme == "super":
                 return True
-            if (
-                self._granted_to_address(identity.id)
-                if identity.scheme == "ip"
-                else self._granted.get(identity, 0)
-            ) & perms:
+            if identity.scheme == "ip":
+                granted = self._granted_to_address(identity.id)
+            else:
+                granted = self._granted.get(identity, 0)
+            if granted & perms:
                 return True
         return False
 
@@ -138,13 +138,14 @@ class AccessList:
 
     def redacted(self) -> list[ACL]:
         """Return the entries for a caller without ADMIN, with the hashes of digest ids hidden."""
-        return [
-            ACL(perms, Id(identity.scheme, identity.id.partition(":")[0] + ":x"))
-            if identity.scheme == "digest"
-            else entry
-            for entry in self.entries
-            for perms, identity in (entry,)
-        ]
+        entries = []
+        for entry in self.entries:
+            if entry.id.scheme == "digest":
+                user = entry.id.id.partition(":")[0]
+                entries.append(ACL(entry.perms, Id("digest", f"{user}:x")))
+            else:
+                entries.append(entry)
+        return entries
 
 
 class AccessLists:

@@ -410,7 +410,8 @@ def _describe_run(run: RunRecord, labels: Mapping[str, str] | None = None) -> st
     if run.last_due_s:  # a range of skipped times
         through = f" through {local_time(run.last_due_s * 1000)}" if run.last_due_s > run.due_s else ""
         return ", ".join([f"skipped{through}", *named, run.error])
-    worker = f" {'on' if run.outcome == 'running' else 'by'} {run.worker}" if run.worker else ""
+    preposition = "on" if run.outcome == "running" else "by"
+    worker = f" {preposition} {run.worker}" if run.worker else ""
     parts = [run.outcome + worker, *named]
     if run.seconds is not None:
         parts[0] += f" in {run.seconds:.1f} s"

@@ -74,11 +74,10 @@ class Plan:
         extent = f"{self.seconds:g} s" if self.requests is None else f"{self.requests:,} requests"
         warm_up = f" and {self.warm_up:g} s of warm-up" if self.warm_up else ""
         loop = "" if self.rate is None else f", {self.rate:g} requests per second"
-        keys = (
-            f"{self.keys:,} znodes of {self.size:,} bytes"
-            if self.has_keys
-            else f"{CREATE_PARENTS} empty znodes"
-        )
+        if self.has_keys:
+            keys = f"{self.keys:,} znodes of {self.size:,} bytes"
+        else:
+            keys = f"{CREATE_PARENTS} empty znodes"
         writes = [operation for operation in self.operations if operation in WRITE_OPERATIONS]
         each = " each" if len(writes) > 1 else ""
         more = f"then {', '.join(writes)}: {extent}{warm_up}{each}" if writes else "then only reads"

@@ -217,11 +217,9 @@ class WaitingServer:
                 await find_address()
                 self._bootstrapped.set()
                 unreachable = _format_reasons(probed.unreachable)
-                return (
-                    f"make sure that there is no data where no server answered: {unreachable}"
-                    if unreachable
-                    else ""
-                )
+                if unreachable:
+                    return f"make sure that there is no data where no server answered: {unreachable}"
+                return ""
             await trio.sleep(
                 self._timings.retry_interval if obstacle else self._timings.bootstrap_window / 10
             )

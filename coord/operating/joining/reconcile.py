@@ -200,11 +200,13 @@ class Reconciler:
             return None
         if change is None and self._me not in membership.members:
             lost = ", ".join(map(str, sorted(absent.keys() & membership.voters)))
-            self._warn(
-                f"waiting for member {lost}; this member replaces it if it does not return within a minute"
-                if lost
-                else "another member's address has changed"
-            )
+            if lost:
+                self._warn(
+                    f"waiting for member {lost}; this member replaces it if it does not return "
+                    "within a minute"
+                )
+            else:
+                self._warn("another member's address has changed")
         return change
 
     async def _apply(

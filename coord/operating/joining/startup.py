@@ -82,11 +82,9 @@ class MemberStartup:
     @property
     def status(self) -> str:
         """What the server is waiting for while `resolve_config` runs."""
-        return (
-            self._waiting.status
-            if self._waiting
-            else "the server is probing the other members before it starts"
-        )
+        if self._waiting:
+            return self._waiting.status
+        return "the server is probing the other members before it starts"
 
     @property
     def obstacle(self) -> str:

@@ -233,11 +233,9 @@ def why_stepped_down(role: Leading, peer: Peer) -> str:
         return "the followers keep timing out"
     if not role.has_active_quorum():
         return "lost contact with the quorum"
-    return (
-        "the epoch's zxids are exhausted"
-        if role.zxids_left <= BATCH_REQUESTS_MAX
-        else "this process was paused"
-    )
+    if role.zxids_left <= BATCH_REQUESTS_MAX:
+        return "the epoch's zxids are exhausted"
+    return "this process was paused"
 
 
 def _active_members(role: Leading, peer: Peer) -> set[int]:

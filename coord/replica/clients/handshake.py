@@ -195,11 +195,10 @@ class Handshakes:
         """Close a connection for which `is_waiting` is still true at its deadline."""
         request = self._ahead.pop(connection)
         seen = request.last_zxid_seen
-        connection.close(
-            f"the client has seen zxid 0x{seen:x}, which this server did not reach in time"
-            if seen > self._machine.zxid
-            else f"session {in_hex(request.session_id)} is still closing"
-        )
+        if seen > self._machine.zxid:
+            connection.close(f"the client has seen zxid 0x{seen:x}, which this server did not reach in time")
+        else:
+            connection.close(f"session {in_hex(request.session_id)} is still closing")
 
     # -- 3. a new session -----------------------------------------------------------------------------
 

@@ -179,11 +179,9 @@ class SessionTracker:
     def touch_reported(self, session_ids: Iterable[int]) -> tuple[int, ...]:
         """Record activity that another member reported. Return the live sessions, or () if not leading."""
         expiry = self._expiry
-        return (
-            ()
-            if expiry is None
-            else tuple(session_id for session_id in session_ids if expiry.touch(session_id))
-        )
+        if expiry is None:
+            return ()
+        return tuple(session_id for session_id in session_ids if expiry.touch(session_id))
 
     def ms_left(self) -> Iterator[tuple[int, int]] | None:
         """Return each session's id and remaining time in ms, or None if this member does not lead."""
@@ -206,11 +204,9 @@ class SessionTracker:
             self._storm_until = self._ticks_led + STORM_TICKS
         self._reconnects = 0
         expired = self._expiry.tick()
-        return (
-            [session_id for session_id in expired if not self._extend_once(session_id)]
-            if self._is_storm
-            else expired
-        )
+        if self._is_storm:
+            return [session_id for session_id in expired if not self._extend_once(session_id)]
+        return expired
 
     @property
     def _is_storm(self) -> bool:

@@ -1,7 +1,7 @@
 """The output of `coord --help` and `coord --version`, as constants that need neither click nor any command.
 
-Both are therefore fast, and work without the ``cli`` extra. A test checks that `HELP` equals the help that
-click generates.
+Both are therefore fast, and work without the ``cli`` extra. ``python -m docs.reference_pages`` writes `HELP`
+from click's help, and a test checks that it is current.
 """
 
 from __future__ import annotations

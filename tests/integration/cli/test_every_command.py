@@ -16,6 +16,7 @@ import pytest
 from coord.__main__ import PROGRAMS, main
 from coord.cli import static_help
 from coord.cli.command_line import cli
+from docs import reference_pages
 from tests.integration.cli.results import Coord, Ran
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -82,9 +83,16 @@ def test_help_has_a_first_line_that_is_not_cut_off(command: str, capsys: pytest.
 
 
 def test_the_static_help_equals_clicks_help() -> None:
-    """If this fails, put the new text into `HELP`."""
+    """If this fails, run ``python -m docs.reference_pages``."""
     context = click.Context(cli, info_name="coord", terminal_width=80, **cli.context_settings)
     assert cli.get_help(context).rstrip() == static_help.HELP.rstrip()
+
+
+def test_an_outdated_static_help_is_generated_again() -> None:
+    source = reference_pages.STATIC_HELP.read_text(encoding="utf-8")
+    outdated = source.replace("Create a znode", "Make a znode")
+    assert outdated != source
+    assert reference_pages.with_current_help(outdated) == source
 
 
 def test_the_help_and_the_version_need_neither_trio_nor_click() -> None:

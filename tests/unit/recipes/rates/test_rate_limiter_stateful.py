@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import NamedTuple
 
 import trio
 
@@ -17,60 +18,105 @@ LIMIT = 3
 PERIOD = 8.0
 JUMPS = (3600, -3600, 5, -5, 1.5, -1.5, 86400, 1.9)
 ACTIONS = (*["acquire"] * 5, "try", "try", "time_out", "client_clock", "server_clock", EXPIRE, *FAULTS)
+WRONG_CLOCKS = ({"client_clock"}, {"server_clock"}, {"client_clock", "server_clock"})
+"""The guarantee allows wrong clocks on either side, and on both with `monotonic_only`."""
+CALLS = {
+    "acquire": ({}, ()),
+    "try": ({"wait": False}, (trio.WouldBlock, ConnectionLost)),
+    "time_out": ({"timeout": 2}, (trio.TooSlowError,)),
+}
+"""For each action that calls `acquire`, its options and the errors that it may raise."""
+WRITES = (Op.MULTI, Op.MULTI, Op.SET_DATA, Op.CREATE2)
+"""The requests whose replies are lost. Transactions are chosen twice as often."""
+
+
+class SuccessfulCall(NamedTuple):
+    began: float
+    ended: float
+    permits: int
+
+
+class Scenario:
+    """Performs the steps of one example, and records the successful calls."""
+
+    def __init__(self, world, steps):
+        self.world = world
+        self.wrong_clocks = WRONG_CLOCKS[steps[0].member]
+        self.clock_errors = [0, 0, 0]  # of each member
+        if "client_clock" in self.wrong_clocks:
+            self.clock_errors = [JUMPS[step.number] for step in steps[:3]]
+        self.limiters = {}
+        self.waiting = []
+        self.calls = []
+
+    def new_limiter(self, zk):
+        return RateLimiter(zk, PATH, LIMIT, PERIOD, monotonic_only=len(self.wrong_clocks) == 2)
+
+    async def perform(self, step):
+        if step.action in CALLS:
+            member = self.world.members[step.member]
+            member.start(self.acquire, member, step)
+        elif step.action.endswith("_clock"):
+            self.move_clock(step)
+        elif step.action.startswith("lose_reply"):
+            write = WRITES[step.number % len(WRITES)]
+            await self.world.inflict(step._replace(number=LOSABLE.index(write)))
+        else:
+            await self.world.inflict(step)
+
+    def move_clock(self, step):
+        if step.action not in self.wrong_clocks:
+            return
+        if step.action == "client_clock":
+            self.clock_errors[step.member] += JUMPS[step.number]
+        else:
+            self.world.server.put_clock_forward(JUMPS[step.number])
+
+    async def acquire(self, member, step):
+        clock_error.set(self.clock_errors[member.index])
+        limiter = self.new_limiter(member.zk)
+        if step.number < 4:  # Otherwise the caller remembers nothing, like a short-lived process.
+            limiter = self.limiters.setdefault(member, limiter)
+        permits = 1 + step.number % LIMIT
+        options, failures = CALLS[step.action]
+        began = trio.current_time()
+        self.waiting.append(member)
+        with suppress(*failures):
+            await limiter.acquire(permits, **options)
+            self.calls.append(SuccessfulCall(began, trio.current_time(), permits))
+        self.waiting.remove(member)
+
+
+def assert_whole_calls_obey_the_limit(calls):
+    for first in calls:
+        end = first.ended + PERIOD - 1e-6
+        within = [call for call in calls if first.ended <= call.began and call.ended < end]
+        assert sum(call.permits for call in within) <= LIMIT, calls
+
+
+def assert_returns_obey_the_limit(calls):
+    """A reply takes no virtual time, but a return can be late by the second that leaving the queue takes."""
+    for first in calls:
+        end = first.ended + PERIOD - 1.001
+        within = [call for call in calls if first.ended <= call.ended < end]
+        assert sum(call.permits for call in within) <= LIMIT, calls
 
 
 @stateful(*ACTIONS, examples=12)
 async def test_no_period_has_more_permits_than_the_limit(world: World, steps: list[Step]) -> None:
-    # The guarantee allows wrong clocks on either side, and on both with `monotonic_only`.
-    wrong = (("client_clock",), ("server_clock",), ("client_clock", "server_clock"))[steps[0].member]
-    errors = [JUMPS[step.number] if "client_clock" in wrong else 0 for step in steps[:3]]
-    grants = []  # the model: the start, the end and the permits of each successful call
-    limiters, waiting = {}, []
-
-    def new_limiter(zk):
-        return RateLimiter(zk, PATH, LIMIT, PERIOD, monotonic_only=len(wrong) == 2)
-
-    async def acquire(member, step):
-        clock_error.set(errors[member.index])
-        limiter = new_limiter(member.zk)
-        if step.number < 4:  # otherwise the caller remembers nothing, like a short-lived process
-            limiter = limiters.setdefault(member, limiter)
-        permits, began = 1 + step.number % LIMIT, trio.current_time()
-        options, failures = {
-            "acquire": ({}, ()),
-            "try": ({"wait": False}, (trio.WouldBlock, ConnectionLost)),
-            "time_out": ({"timeout": 2}, (trio.TooSlowError,)),
-        }[step.action]
-        waiting.append(member)
-        with suppress(*failures):
-            await limiter.acquire(permits, **options)
-            grants.append((began, trio.current_time(), permits))
-        waiting.remove(member)
-
+    scenario = Scenario(world, steps)
     with virtual_wall_clocks():
         for step in steps:
-            member = world.members[step.member]
-            if step.action.startswith("lose_reply"):
-                op = (Op.MULTI, Op.MULTI, Op.SET_DATA, Op.CREATE2)[step.number % 4]
-                await world.inflict(step._replace(number=LOSABLE.index(op)))
-            elif step.action in (EXPIRE, *FAULTS):
-                await world.inflict(step)
-            elif step.action == "client_clock" and step.action in wrong:
-                errors[step.member] += JUMPS[step.number]
-            elif step.action == "server_clock" and step.action in wrong:
-                world.server.put_clock_forward(JUMPS[step.number])
-            elif not step.action.endswith("_clock"):
-                member.start(acquire, member, step)
+            await scenario.perform(step)
             if step.number % 2:
                 await world.settle()
         await world.heal()
-        await new_limiter(world.zk).acquire(LIMIT, timeout=(len(waiting) + 2) * PERIOD)
+        timeout = (len(scenario.waiting) + 2) * PERIOD
+        await scenario.new_limiter(world.zk).acquire(LIMIT, timeout=timeout)
     await world.settle()
-    assert not set(waiting) & set(world.members), "a waiter was overtaken or is stuck"
+
+    assert not set(scenario.waiting) & set(world.members), "a waiter was overtaken or is stuck"
     assert await world.zk.children(f"{PATH}/waiters") == []
-    for _, first, _ in grants:
-        assert sum(n for began, end, n in grants if first <= began and end < first + PERIOD - 1e-6) <= LIMIT
-        # A reply takes no virtual time, so the returns obey the limit, too. They can be late by the second
-        # that leaving the queue may take, or by a delayed write if only the clients' clocks are right.
-        if wrong != ("server_clock",):
-            assert sum(n for _, end, n in grants if first <= end < first + PERIOD - 1.001) <= LIMIT, grants
+    assert_whole_calls_obey_the_limit(scenario.calls)
+    if scenario.wrong_clocks != {"server_clock"}:  # In that case, a delayed write also makes a return late.
+        assert_returns_obey_the_limit(scenario.calls)

@@ -25,8 +25,16 @@ def listed(tmp_path):
     return tmp_path / "mutants.txt"
 
 
+def test_every_listed_mutant_matches_its_source():
+    """If this fails, update the mutant's text in its list. ``make verify`` also compiles and runs it."""
+    everything = [mutant for file in LISTS for mutant in mutants(file)]
+    sources = {
+        file: (ROOT / file).read_text(encoding="utf-8") for file in {mutant.file for mutant in everything}
+    }
+    assert [mutant.name for mutant in everything if sources[mutant.file].count(mutant.old) != 1] == []
+
+
 def test_every_listed_mutant_names_its_detector():
-    """Only ``make verify`` checks that the mutants match the sources, so a refactoring passes `make test`."""
     everything = [mutant for file in LISTS for mutant in mutants(file)]
     assert everything
     assert [mutant.name for mutant in everything if not (mutant.seed or mutant.scenario or mutant.test)] == []

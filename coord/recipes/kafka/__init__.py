@@ -12,7 +12,6 @@ A module that defines an exported class stays in this directory, because pickles
 The other modules are shared:
 
 - `records` and `removals` define the stored format, and `damage` checks it.
-- `broker_reader` follows the registrations.
 - `cluster_id` checks a broker's cluster, and `disks` records its disk.
 - `topic_cache` copies the topics, and `partition_rules` has the algorithms for them.
 - `batches` divides the writes, and `refusals` reports those that fail.

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.client.local.launcher import check_owner
 from coord.client.local.local_server import open_stream
 from coord.internal.local_directory import AUTOSTART_MARKER, LOCAL_EPOCHS, SOCKET, is_marked_local, mark_local
+from coord.internal.system.paths import check_owner
 from recipes import Lock
 from tests.integration.local.local_servers import ask_until_answered, kill_servers, refused, servers_of
 from tests.support.waiting import WAIT_SECONDS, until, wait_until

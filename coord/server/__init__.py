@@ -3,5 +3,5 @@ the clocks.
 
 Start with `server`, which runs the event loop. `supervisor` restarts it after a disk failure, `timers` has
 its periodic tasks, and `environment` is what tests replace. `network` has the sockets, and `disk` decides
-what to write and when.
+what to write and when. `member_checks` detects a stale, copied or moved disk.
 """

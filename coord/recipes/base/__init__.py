@@ -6,6 +6,7 @@ receive without a parameter.
 
 Waiting for a grant:
 
+- `queued_recipe` has `QueuedRecipe`, the base class of locks and semaphores.
 - `contender_queue` has `WaitQueue`, which is ZooKeeper's lock algorithm.
 - `contender_names` names and orders the znodes in that queue.
 - `acquire` has the context managers behind ``async with recipe:`` and ``acquire()``.

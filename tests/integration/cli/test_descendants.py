@@ -202,6 +202,32 @@ def test_a_job_that_its_parent_has_signalled_finishes_its_cleanup(lasting, tmp_p
     ended(process)
 
 
+FORWARDER = """
+import pathlib, signal, subprocess, sys, time
+job = subprocess.Popen(sys.argv[1:])
+def forward(*_):
+    deadline = time.monotonic() + 1
+    while time.monotonic() < deadline and not pathlib.Path("cleaning").exists():
+        time.sleep(0.01)
+    job.terminate()
+signal.signal(signal.SIGTERM, forward)
+pathlib.Path("forwarding").touch()
+job.wait()
+"""
+"""Like timeout(1), this program forwards SIGTERM. It delays that, so that two signals cannot be merged."""
+
+
+def test_a_job_whose_parent_forwards_sigterm_gets_it_once(lasting, tmp_path):
+    python = [sys.executable, "-IS", "-c"]
+    command = ["bash", "-c", 'setsid "$@" & wait', "bash", *python, FORWARDER, *python, CAREFUL_JOB]
+    process = begin(lasting, "lock", "/job", "--", *command, cwd=tmp_path)
+    wait_until((tmp_path / "ready").exists)
+    wait_until((tmp_path / "forwarding").exists)
+    process.terminate()
+    assert ended(process)[0] == 143
+    assert (tmp_path / "cleaned").exists()
+
+
 def test_a_job_ends_if_its_ancestors_handle_the_signal_without_stopping_it(lasting, job):
     script = """trap 'exit 0' TERM; setsid bash -c 'trap exit TERM; "$@"; true' bash {job} & wait"""
     process = begin(lasting, "lock", "/job", "--", *bash(script, job))

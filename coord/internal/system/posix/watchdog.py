@@ -97,6 +97,7 @@ class Process:
         self.session = int(fields[3])
         self.threads = int(fields[17])
         self.started = fields[19].decode()  # tells it from a later process with the same id
+        self.handles_sigterm = bool(int(fields[31]) & 1 << (signal.SIGTERM - 1))
 
 
 class ProcessTree:
@@ -189,6 +190,24 @@ class ProcessTree:
 
     def terminate(self) -> None:
         self.signal_all(signal.SIGTERM, signal.SIGCONT)  # a stopped process would not receive SIGTERM
+
+    def terminate_except(self, spared: set[int]) -> set[int]:
+        """Send SIGTERM to each process whose id is not in `spared`, and return the ids of those."""
+        pids = {process.pid for process in self.track_all()} - spared
+        for pid in pids:
+            _send_signal(pid, signal.SIGTERM)
+            _send_signal(pid, signal.SIGCONT)
+        return pids
+
+    def find_managed(self) -> set[int]:
+        """Return the ids of the processes with an ancestor in the tree that handles SIGTERM."""
+        processes = self.running()
+        parents = {process.pid for process in processes if process.handles_sigterm}
+        managed: set[int] = set()
+        while parents:
+            parents = {process.pid for process in processes if process.parent in parents} - managed
+            managed |= parents
+        return managed
 
     def kill(self) -> None:
         """Stop and then kill all processes, as far as permissions allow."""

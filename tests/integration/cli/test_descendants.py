@@ -228,6 +228,16 @@ def test_a_job_whose_parent_forwards_sigterm_gets_it_once(lasting, tmp_path):
     assert (tmp_path / "cleaned").exists()
 
 
+def test_a_program_that_a_long_cleanup_starts_is_not_signalled(lasting, tmp_path):
+    job = "trap 'sleep 6 && touch cleaned; exit' TERM; touch ready; sleep 100 & wait"
+    command = ["bash", "-c", 'setsid bash -c "$0" & wait', job]
+    process = begin(lasting, "lock", "/job", "--", *command, cwd=tmp_path)
+    wait_until((tmp_path / "ready").exists)
+    process.terminate()
+    assert ended(process)[0] == 143
+    assert (tmp_path / "cleaned").exists()
+
+
 def test_a_job_ends_if_its_ancestors_handle_the_signal_without_stopping_it(lasting, job):
     script = """trap 'exit 0' TERM; setsid bash -c 'trap exit TERM; "$@"; true' bash {job} & wait"""
     process = begin(lasting, "lock", "/job", "--", *bash(script, job))

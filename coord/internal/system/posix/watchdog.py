@@ -191,23 +191,21 @@ class ProcessTree:
     def terminate(self) -> None:
         self.signal_all(signal.SIGTERM, signal.SIGCONT)  # a stopped process would not receive SIGTERM
 
-    def terminate_except(self, spared: set[int]) -> set[int]:
-        """Send SIGTERM to each process whose id is not in `spared`, and return the ids of those."""
-        pids = {process.pid for process in self.track_all()} - spared
-        for pid in pids:
-            _send_signal(pid, signal.SIGTERM)
-            _send_signal(pid, signal.SIGCONT)
-        return pids
+    def terminate_only(self, pids: set[int]) -> None:
+        for process in self.track_all():
+            if process.pid in pids:
+                _send_signal(process.pid, signal.SIGTERM)
+                _send_signal(process.pid, signal.SIGCONT)
 
-    def find_managed(self) -> set[int]:
-        """Return the ids of the processes with an ancestor in the tree that handles SIGTERM."""
+    def split_by_handlers(self) -> tuple[set[int], set[int]]:
+        """Return the ids of the processes without and with an ancestor in the tree that handles SIGTERM."""
         processes = self.running()
         parents = {process.pid for process in processes if process.handles_sigterm}
-        managed: set[int] = set()
+        below_handlers: set[int] = set()
         while parents:
-            parents = {process.pid for process in processes if process.parent in parents} - managed
-            managed |= parents
-        return managed
+            parents = {process.pid for process in processes if process.parent in parents} - below_handlers
+            below_handlers |= parents
+        return {process.pid for process in processes} - below_handlers, below_handlers
 
     def kill(self) -> None:
         """Stop and then kill all processes, as far as permissions allow."""

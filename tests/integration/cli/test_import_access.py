@@ -249,3 +249,18 @@ async def test_an_acl_with_a_disabled_scheme_is_replaced(tmp_path: Path) -> None
     ):
         await load(zk, export(tmp_path, new))
         assert (await zk.get_acl("/a"))[0] == new
+
+
+async def test_two_imports_can_replace_a_znode_at_once(tmp_path: Path) -> None:
+    file = export(tmp_path, acl(OWN))
+    async with clients() as users:
+        zk = users["ann"]
+        await zk.create("/a", b"old", acl=acl(OPEN))
+        imports = [ImportFile(file), ImportFile(file)]
+        for source in imports:
+            await source.check()  # The imports then send their requests in step.
+        async with trio.open_nursery() as nursery:
+            for source in imports:
+                nursery.start_soon(partial(import_subtree, zk, Recorder(), source, on_conflict="replace"))
+        assert (await zk.get("/a"))[0] == b"new"
+        assert await readers(users, "/a") == set()

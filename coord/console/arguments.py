@@ -35,6 +35,10 @@ def get_str(fields: Mapping[str, Any], name: str, default: str | None = None) ->
     value = fields.get(name, default)
     if not isinstance(value, str):
         raise invalid_argument(name, "a string", value)
+    try:
+        value.encode()
+    except UnicodeEncodeError:  # The error does not quote the value, which may be a password.
+        raise invalid_argument(name, "valid Unicode, got an unpaired surrogate") from None
     return value
 
 

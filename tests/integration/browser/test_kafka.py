@@ -50,3 +50,23 @@ def test_any_chroot_can_be_entered_and_shows_the_brokers_that_are_down(page, add
         page.get_by_label("Chroot").fill(chroot)
         page.keyboard.press("Enter")
         expect(page.locator(".broker", has_text="down").locator("h2")).to_have_text(["Broker 2"])
+
+
+def test_an_invalid_chroot_is_named(page, address):
+    page.goto(f"{address}#/kafka")
+    page.get_by_label("Chroot").fill("/team//kafka")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("note")).to_contain_text("Cannot read /team//kafka.")
+
+
+def test_a_search_that_skips_a_long_queue_still_has_a_result(page):
+    with server_in_thread() as server, blocking.connect(server.connect_string) as zk:
+        transaction = zk.transaction()
+        transaction.create("/queue")
+        for number in range(1000):
+            transaction.create(f"/queue/{number}")
+        transaction.commit()
+        with console_in_thread(server.connect_string) as address:
+            page.goto(f"{address}#/kafka")
+            expect(page.get_by_role("note")).to_contain_text("at or below /queue.")
+            expect(page.get_by_role("heading", name="No Kafka brokers found")).to_be_visible()

@@ -97,3 +97,13 @@ async def test_many_clusters_on_the_second_level_do_not_bury_the_others(page, zk
     found = (await page.get("api/clusters")).json()
     assert found["clusters"] == ["/kafka", *deep[:10]]
     assert found["skipped"]["paths"] == deep[10:]
+
+
+@pytest.mark.parametrize(
+    ("password", "status"), [("\ud800", 400), ("é\U0001f511", 200)], ids=["invalid", "valid"]
+)
+async def test_a_password_must_be_valid_unicode(page, password, status):
+    body = json.dumps({"user": "ann", "password": password})
+    response = await page.post("api/login", content=body, headers={"content-type": "application/json"})
+    assert response.status_code == status
+    assert (await page.get("api/children?path=/")).status_code == 200

@@ -66,8 +66,9 @@ export class KafkaPage {
         this.drawn = text;
         const notes = hiddenNotes("clusters", hidden);
         if (skipped) notes.push(partialNote(`A limit of the search hides any clusters at or below ${pathList(skipped)}.`));
-        const parts = [...notes, ...details.flatMap((cluster) => this.cluster(cluster))];
-        this.list.replaceChildren(...(parts.length ? parts : [emptyMessage()]));
+        const parts = details.flatMap((cluster) => this.cluster(cluster));
+        if (!parts.length && !hidden) parts.push(emptyMessage());
+        this.list.replaceChildren(...notes, ...parts);
     }
 
     search() {
@@ -77,7 +78,7 @@ export class KafkaPage {
     }
 
     cluster({ chroot, error, exists, hidden, brokers, dead_brokers: dead, controller, problems, topics }) {
-        if (error) return [partialNote(`Cannot read ${error.path ?? chroot}. ${error.message}`)];
+        if (error) return [partialNote(`Cannot read ${error.path || chroot}. ${error.message}`)];
         if (!exists) return [element("p", { class: "empty" }, `There is no Kafka cluster in ${chroot || "/"}.`)];
         const partitions = topics.flatMap((topic) => topic.partitions);
         // Only the first topics are shown, so those that need attention come first.

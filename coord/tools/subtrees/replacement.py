@@ -9,7 +9,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from coord import ACL, CREATOR_ACL, Client, InvalidACL, NoAuth, Perms, QuotaExceeded, RequestFailed
+from coord import (
+    ACL,
+    CREATOR_ACL,
+    BadVersion,
+    Client,
+    InvalidACL,
+    NoAuth,
+    Perms,
+    QuotaExceeded,
+    RequestFailed,
+    Stat,
+)
 from coord.tools.server_queries import is_member_list
 from coord.tools.subtrees.access_checks import AccessChecks, cannot_replace
 from coord.tools.subtrees.acl_rules import AUTHENTICATED_SCHEMES, drops_readers, intersection
@@ -29,9 +40,14 @@ class Replacer:
 
     async def replace(self, znode: Znode) -> None:
         """Raises `NoNode` if the znode is missing. `NoAuth` and `InvalidACL` are raised before any change."""
+        while True:
+            with suppress(BadVersion):  # Another client, such as a second import, has changed the ACL.
+                return await self._try_to_replace(znode)
+
+    async def _try_to_replace(self, znode: Znode) -> None:
         path = znode.path
         try:
-            old, _ = await self._zk.get_acl(path)
+            old, stat = await self._zk.get_acl(path)
         except NoAuth:
             raise cannot_replace(path, "ADMIN") from None
         new = self._temporary_acls.acl(znode)
@@ -47,7 +63,7 @@ class Replacer:
                 await self._checks.require_write(path)
             return
         if sets_data and drops_readers(old, new):
-            await self._set_protected_data(znode, old, new)
+            await self._set_protected_data(znode, old, new, stat)
         elif sets_data:
             await self._set_data(znode)
         if sets_acl:
@@ -60,16 +76,18 @@ class Replacer:
         except NoAuth:
             raise cannot_replace(znode.path, "WRITE") from None
 
-    async def _set_protected_data(self, znode: Znode, old: Sequence[ACL], new: Sequence[ACL]) -> None:
+    async def _set_protected_data(
+        self, znode: Znode, old: Sequence[ACL], new: Sequence[ACL], stat: Stat
+    ) -> None:
         await self._checks.require_write(znode.path, znode.data)
         own = await self._own_entries(old)
         intermediate = [*intersection(old, new), *own]
         try:
-            stat = await self._zk.set_acl(znode.path, intermediate)
+            stat = await self._zk.set_acl(znode.path, intermediate, version=stat.aversion)
         except InvalidACL:  # the old ACL uses a scheme that has since been disabled
             schemes = {"world", "ip", "auth", *(entry.id.scheme for entry in new)}
             intermediate = [entry for entry in intermediate if entry.id.scheme in schemes]
-            stat = await self._zk.set_acl(znode.path, intermediate)
+            stat = await self._zk.set_acl(znode.path, intermediate, version=stat.aversion)
         try:
             await self._set_data(znode)
         except QuotaExceeded:  # after other errors, such as a timeout, the new data may have been written

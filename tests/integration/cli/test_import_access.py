@@ -15,6 +15,7 @@ import trio
 
 import coord
 from coord import ACL, Client, Id
+from coord.cli.znodes.quotas import Quota, set_quota
 from coord.console.streaming import Progress
 from coord.console.subtrees import copy
 from coord.security.sasl_settings import SaslSettings
@@ -22,6 +23,7 @@ from coord.testing import embedded_server
 from coord.tools.subtrees.export_format import Writer, Znode
 from coord.tools.subtrees.importer import ImportFile, import_subtree
 from coord.wire.digest_ids import digest_id
+from coord.wire.paths import parent_of
 from coord.wire.records import PERMISSION_LETTERS
 from tests.integration.cli.recorder import Recorder
 from tests.support.waiting import time_limit
@@ -43,9 +45,12 @@ def acl(text: str) -> list[ACL]:
 
 
 @asynccontextmanager
-async def clients(*, digest: bool = True) -> AsyncIterator[dict[str, Client]]:
+async def clients(*, digest: bool = True, **settings: Any) -> AsyncIterator[dict[str, Client]]:
     sasl = SaslSettings(users=dict.fromkeys(USERS, "pw"), super_users=frozenset({"admin"}))
-    async with embedded_server(sasl=sasl, digest_enabled=digest) as server, AsyncExitStack() as stack:
+    async with (
+        embedded_server(sasl=sasl, digest_enabled=digest, **settings) as server,
+        AsyncExitStack() as stack,
+    ):
         connect = partial(coord.connect, server.connect_string)
         yield {user: await stack.enter_async_context(connect(sasl=(user, "pw"))) for user in USERS}
 
@@ -93,10 +98,14 @@ class Interrupter:
                 self.remaining -= b"/target" in buffer[:size]
                 if self.remaining == -1:
                     self.remaining = float("inf")
-                    self.scope.cancel()
-                    return
+                    await self.interrupt()
+                    if self.scope.cancel_called:
+                        return
                 await server.send_all(buffer[:size])
                 buffer = buffer[size:]
+
+    async def interrupt(self) -> None:
+        self.scope.cancel()
 
 
 async def readers(users: dict[str, Client], path: str) -> set[str]:
@@ -264,3 +273,41 @@ async def test_two_imports_can_replace_a_znode_at_once(tmp_path: Path) -> None:
                 nursery.start_soon(partial(import_subtree, zk, Recorder(), source, on_conflict="replace"))
         assert (await zk.get("/a"))[0] == b"new"
         assert await readers(users, "/a") == set()
+
+
+class Protector(Interrupter):
+    """Protects a znode between two requests of an import, and uses up the quota of its parent."""
+
+    def __init__(self, zk: Client, path: str) -> None:
+        super().__init__(zk.hosts)
+        self.zk = zk
+        self.path = path
+        self.has_acted = False
+
+    async def interrupt(self) -> None:
+        await self.zk.set_acl(self.path, acl(OWN))
+        await self.zk.set(self.path, b"secret")
+        await self.zk.set(parent_of(self.path), b"x" * 60)
+        self.has_acted = True
+
+
+async def test_an_import_that_exceeds_a_quota_does_not_restore_an_outdated_acl(tmp_path: Path) -> None:
+    file = export(tmp_path, acl(OWN), b"y" * 60)
+    async with clients(enforce_quota=True) as users, trio.open_nursery() as nursery:
+        admin = users["admin"]
+        for count in itertools.count():
+            path = await admin.create(f"/quota{count}/target", b"old", make_parents=True)
+            await set_quota(admin, Recorder(), parent_of(path), Quota(hard_size=100))
+            proxy = Protector(admin, path)
+            proxy.remaining = count
+            listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
+            nursery.start_soon(trio.serve_listeners, proxy.serve, listeners)
+            hosts = f"127.0.0.1:{listeners[0].socket.getsockname()[1]}"
+            async with coord.connect(hosts, sasl=("ann", "pw")) as zk:
+                with suppress(coord.QuotaExceeded):
+                    await load(zk, file, path)
+            assert await readers(users, path) == set()
+            if not proxy.has_acted:
+                break
+        assert count > 3
+        nursery.cancel_scope.cancel()

@@ -23,6 +23,7 @@ from sphinx.application import Sphinx
 from sphinx.util.docutils import SphinxDirective
 
 from docs.extensions import graph, import_graph, sequence
+from tests.repository.import_rules import MAY_IMPORT
 
 
 class Drawing(SphinxDirective):
@@ -54,8 +55,6 @@ class ImportGraphDrawing(Drawing):
     final_argument_whitespace = True
 
     def picture(self, number: int) -> str:
-        from tests.repository.test_tidy import MAY_IMPORT  # imported late, because it needs pytest
-
         return graph.draw(replace(import_graph.build(MAY_IMPORT), title=self.arguments[0]), number)
 
 

@@ -1,4 +1,4 @@
-"""Lays out the graph of imports between packages, from the rules in `tests/repository/test_tidy.py`.
+"""Lays out the graph of imports between packages, from the rules in `tests/repository/import_rules.py`.
 
 Each package is placed above the packages that it imports. Transitive imports get no arrow.
 """

@@ -14,7 +14,7 @@ from recipes import Lock
 from tests.support.proxy import open_proxy
 from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import until
-from tests.unit.recipes.base.test_container_parent import BLOCKS, NO_CHILDREN, use
+from tests.unit.recipes.base.container_blocks import BLOCKS, NO_CHILDREN, use
 from tests.unit.recipes.faults import cancel_everywhere
 
 pytestmark = pytest.mark.java

@@ -12,7 +12,7 @@ import coord
 from recipes import Partitioner
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import ServerProcess
-from tests.unit.recipes.partitioner.test_partitioner import ITEMS, Floor
+from tests.unit.recipes.partitioner.floor import ITEMS, Floor
 
 
 class Theirs:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.ensemble.test_changing_members import change
+from tests.integration.ensemble.kazoo_reconfig import change
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import HOST, ServerProcess, free_port, skip_if_server_missing
 

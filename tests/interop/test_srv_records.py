@@ -19,7 +19,7 @@ from coord.recipes import Lock
 from coord.testing import embedded_server, server_in_thread
 from coord.tools.server_queries import CommandFailed, config, query_servers
 from tests.integration.cli.recorder import Recorder
-from tests.unit.client.test_outage import Resolver
+from tests.support.resolvers import Resolver
 
 NAME = "_zookeeper._tcp.example.test."
 Records = dict[str, list[str]]

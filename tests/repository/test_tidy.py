@@ -16,65 +16,11 @@ from pathlib import Path
 import pytest
 
 import coord
+from tests.repository.import_rules import MAY_IMPORT
 
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("coord", "recipes", "demos", "pytest_coord", "benchmarks")
 
-CLIENT_API = ("coord", "coord.recipes")
-CLIENT_INTERNALS = (
-    *("coord.client.compound_operations", "coord.client.contender_creation", "coord.client.deletion_watch"),
-    *("coord.client.connection.hosts", "coord.client.observer", "coord.client.protocol.requests"),
-    *("coord.client.versions", "coord.client.watching", "coord.wire.paths", "coord.wire.records"),
-)
-"""The internal modules that the recipes may use besides the public names."""
-REPLICA = ("coord.config", "coord.security", "coord.wire", "coord.state", "coord.zab")
-SERVER = (*REPLICA, "coord.replica", "coord.storage")
-MAY_IMPORT: dict[str, tuple[str, ...]] = {
-    "coord.wire": (),
-    "coord.security": (),
-    "coord.config": ("coord.security", "coord.wire"),
-    "coord.state": ("coord.wire",),
-    "coord.zab": ("coord.wire",),
-    "coord.storage": ("coord.wire",),
-    "coord.replica": REPLICA,
-    "coord.server": SERVER,
-    "coord.operating": (*SERVER, "coord.server"),
-    "coord.operating.joining": (*SERVER, "coord.server", "coord.operating", "coord.client"),
-    "coord.operating.admin": (*SERVER, "coord.server", "coord.operating", "coord.web", "coord.console"),
-    "coord.client": ("coord.security", "coord.wire"),
-    "coord": ("coord.client", "coord.security", "coord.wire"),
-    "coord.recipes": ("coord", *CLIENT_INTERNALS),
-    "coord.opentelemetry": ("coord",),
-    "coord.bridge": (*CLIENT_API, "coord.client.connection.hosts"),
-    "coord.blocking": (*CLIENT_API, "coord.bridge"),
-    "coord.aio": (*CLIENT_API, "coord.bridge"),
-    "coord.contrib": ("coord", "coord.aio", "coord.blocking", "coord.client.environment", *CLIENT_INTERNALS),
-    "coord.web": ("coord.security",),
-    "coord.tools": (*CLIENT_API, "coord.client", "coord.security", "coord.wire"),
-    "coord.console": (*CLIENT_API, "coord.tools", "coord.client", "coord.web", "coord.wire"),
-    "coord.cli": (
-        *(*CLIENT_API, "coord.__main__", "coord.client", "coord.console", "coord.web"),
-        *("coord.tools", "coord.security", "coord.state", "coord.storage", "coord.wire"),
-    ),
-    "coord.__main__": ("coord",),
-    "coord.testing": (
-        *(*CLIENT_API, "coord.bridge", "coord.client.connection.hosts", "coord.config"),
-        *("coord.operating", "coord.server", "coord.storage", "coord.wire.records"),
-        "coord.client.connection.stream_opener",
-    ),
-    "pytest_coord": ("coord.testing",),
-    "recipes": ("coord.recipes",),
-    "demos": (*CLIENT_API, "coord.aio", "coord.testing"),
-    "benchmarks": (
-        *(*CLIENT_API, "coord.aio", "coord.blocking", "coord.testing"),
-        *("coord.operating", "coord.server", "coord.wire"),
-    ),
-}
-"""For each package, the other packages and modules that it may import. The longest matching name applies.
-
-"coord" stands for the public names only. The modules in `coord.internal`, and any other module directly in
-``coord/``, such as `coord.errors`, are base modules: every package may import them, and they may import only
-base modules."""
 PUBLIC_NAMES = ("coord", "coord.public_names")
 BASE = "base"
 
@@ -84,6 +30,9 @@ SANS_IO_DECLARATION = re.compile(r"\bSans-I/O[.:;]")
 WAITING = {"trio", "trio_util", "asyncio", "threading", "select", "selectors", "socket", "ssl", "subprocess"}
 CHANCE = {"time", "random", "secrets", "uuid", "tempfile", "coord.internal.randomness"}
 GLOBAL_RANDOM = re.compile(r"import random\b|from random import .*\b[a-z]")
+TESTS_IMPORT = re.compile(
+    r"^ *(import tests\..*|from tests\b\S* import (?:\((?:#.*|[^)#])*\)|.*))", re.MULTILINE
+)
 FILES = {"os", "shutil", "fcntl", "mmap"}
 
 STORED_DATA = (
@@ -482,6 +431,42 @@ def _conftest_imports(tree: ast.AST) -> Iterator[int]:
     for node in ast.walk(tree):
         if isinstance(node, ast.Import | ast.ImportFrom) and re.search(r"\bconftest\b", ast.unparse(node)):
             yield node.lineno
+
+
+def test_only_its_neighbors_import_a_test_module() -> None:
+    """Move the code that a helper or another directory needs to an ordinary module."""
+    offenders = [
+        f"{module.name} imports {name}"
+        for module in _modules("tests", "benchmarks", "docs/extensions")
+        for name in _forbidden_test_imports(module.name, module.text)
+    ]
+    assert offenders == []
+
+
+@pytest.mark.parametrize(
+    ("importer", "source", "forbidden"),
+    [
+        ("tests.a.test_x", "from tests.b.test_y import name", ["tests.b.test_y"]),
+        ("tests.a.test_x", "from tests.a.b import (\n other,\n test_y,\n)", ["tests.a.b.test_y"]),
+        ("tests.a.helper", "def f():\n import tests.a.test_y", ["tests.a.test_y"]),
+        ("tests.a.test_x", "from tests.a.test_y import name", []),
+        ("tests.a.helper", "from tests.b.helper import name  # not test_y", []),
+    ],
+)
+def test_imports_of_test_modules_are_found(importer: str, source: str, forbidden: list[str]) -> None:
+    assert list(_forbidden_test_imports(importer, source)) == forbidden
+
+
+def _forbidden_test_imports(importer: str, source: str) -> Iterator[str]:
+    package, _, stem = importer.rpartition(".")
+    for statement in TESTS_IMPORT.findall(source):  # Parsing all tests would take seconds.
+        node = ast.parse(statement).body[0]
+        assert isinstance(node, ast.Import | ast.ImportFrom)
+        prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+        for alias in node.names:
+            found = re.match(r"([\w.]+?)\.test_\w+", prefix + alias.name)
+            if found and not (stem.startswith("test_") and found[1] == package):
+                yield found[0]
 
 
 # -- documents ----------------------------------------------------------------------------------------

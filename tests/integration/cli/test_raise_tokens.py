@@ -13,7 +13,7 @@ from coord.blocking import Lock, connect
 from coord.limits import RAISED_TOKEN_MAX
 from tests.support.threaded_server import ThreadedServer
 from tests.support.waiting import wait_until
-from tests.unit.replica.test_token_floor import HIGH, SETTINGS
+from tests.unit.replica.token_floor import HIGH, SETTINGS
 
 RAISE = "--auth digest:super:secret raise-tokens --above"
 

@@ -18,7 +18,7 @@ from coord import ACL, Id, Perms, blocking
 from coord.wire.records import Op
 from tests.support.proxy import open_proxy
 from tests.support.waiting import WAIT_SECONDS
-from tests.unit.recipes.kafka.test_metadata_recovery import inventory, log
+from tests.unit.recipes.kafka.sample_inventories import inventory, log
 
 
 @pytest.mark.slow

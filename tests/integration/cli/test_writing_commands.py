@@ -38,8 +38,8 @@ from tests.support.servers import HOST, free_port
 from tests.support.threaded_server import ThreadedServer
 from tests.support.tools import require
 from tests.support.waiting import WAIT_SECONDS, time_limit, until
-from tests.unit.recipes.kafka.test_metadata_recovery import inventory, log
-from tests.unit.replica.test_token_floor import SETTINGS
+from tests.unit.recipes.kafka.sample_inventories import inventory, log
+from tests.unit.replica.token_floor import SETTINGS
 
 SUPERUSER = "--auth digest:super:secret"
 TREE = ("/a", "/a/b", "/a/b/c", "/a/d")

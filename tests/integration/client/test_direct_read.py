@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from coord.bridge.fast_path import DirectReader
-from tests.unit.client.test_direct_read import shared
+from tests.unit.client.connected_sockets import shared
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="direct reads need epoll, which only Linux has"),

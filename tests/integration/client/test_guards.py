@@ -12,8 +12,8 @@ import trio
 
 from coord import ForkedClient
 from coord.wire.records import Op
+from tests.unit.client.guard_state import ask
 from tests.unit.client.scripted import client_of, open_scripted
-from tests.unit.client.test_guards import ask
 
 
 def in_child(ask: Callable[[], object]) -> str:

@@ -13,7 +13,7 @@ from coord.security.certificates import subject_of
 from coord.security.tls_settings import TlsSettings
 from tests.support.certificates import Authority
 from tests.support.tls_servers import SecureZooKeeper
-from tests.unit.client.test_tls import reason_of_no_connection
+from tests.unit.client.connection_failures import reason_of_no_connection
 
 
 @pytest.mark.java

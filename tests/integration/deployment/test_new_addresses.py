@@ -2,29 +2,12 @@
 
 from __future__ import annotations
 
-import socket
 from dataclasses import replace
-from typing import Any
 
 import pytest
-import trio
 
+from tests.support.resolvers import Names
 from tests.unit.server.members import configs_of, running_ensemble
-
-
-class Names(trio.abc.HostnameResolver):
-    """The names ``zk-1`` to ``zk-3``, all of them at 127.0.0.1 at first."""
-
-    def __init__(self) -> None:
-        self.addresses = {f"zk-{member_id}": "127.0.0.1" for member_id in (1, 2, 3)}
-        trio.socket.set_custom_hostname_resolver(self)
-
-    async def getaddrinfo(self, host: Any, port: Any, *_: object) -> Any:
-        name = host.decode() if isinstance(host, bytes) else host
-        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (self.addresses[name], int(port)))]
-
-    async def getnameinfo(self, *_: object) -> Any:
-        raise NotImplementedError
 
 
 @pytest.mark.slow

@@ -6,17 +6,15 @@ import re
 import shutil
 import threading
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from kazoo.client import KazooClient
-from kazoo.exceptions import KazooException, NewConfigNoQuorumError
 
 import coord
+from tests.integration.ensemble.kazoo_reconfig import change, client
 from tests.support.ensemble.processes import TEST_SECONDS, EnsembleProcesses
 from tests.support.servers import HOST, Implementation, ServerProcess, free_port
-from tests.support.waiting import WAIT_SECONDS, time_limit, wait_until
+from tests.support.waiting import time_limit, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -61,35 +59,6 @@ def members(tmp_path: Path) -> Iterator[Members]:
         yield members
     finally:
         members.end()
-
-
-@contextmanager
-def client(hosts: str) -> Iterator[KazooClient]:
-    zk = KazooClient(hosts, timeout=60)
-    zk.start(WAIT_SECONDS)
-    try:
-        yield zk
-    finally:
-        zk.stop()
-        zk.close()
-
-
-def change(hosts: str, joining: str | None = None, leaving: str | None = None) -> list[int]:
-    """Repeat the change until it is made, since new voters may have to catch up. Return the ids in the new
-    list, also if the connection was lost."""
-
-    def attempt() -> tuple[bytes, object] | None:
-        try:
-            return zk.reconfig(joining=joining, leaving=leaving, new_members=None)
-        except NewConfigNoQuorumError:
-            return None
-        except KazooException:
-            zk.retry(zk.sync, "/zookeeper/config")
-            return zk.retry(zk.get, "/zookeeper/config")
-
-    with client(hosts) as zk:
-        data, _ = wait_until(attempt, "the new voters catch up")
-    return [int(number) for number in re.findall(r"^server\.(\d+)=", data.decode(), re.MULTILINE)]
 
 
 class Load:

@@ -13,8 +13,8 @@ import coord
 from coord.config import Config
 from coord.operating.hooks import server_with_hooks
 from tests.support.servers import HOST, free_port
+from tests.unit.operating.admin_ports import ADMIN, opened
 from tests.unit.operating.fake_view import FakeView
-from tests.unit.operating.test_admin_ports import ADMIN, opened
 
 
 @pytest.mark.slow

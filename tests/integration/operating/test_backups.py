@@ -12,7 +12,7 @@ import trio.testing
 import coord
 from tests.support.servers import Implementation, ServerProcess
 from tests.support.waiting import time_limit, until
-from tests.unit.operating.test_backups import pull, restored
+from tests.unit.operating.backups import pull, restored
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ import trustme
 
 from coord.security.tls_settings import Store, StoreKind
 from tests.support.tools import missing_program
-from tests.unit.security.test_key_stores import PASSWORD, Issued, served_with, write
+from tests.unit.security.key_files import PASSWORD, Issued, served_with, write
 
 
 @pytest.mark.java

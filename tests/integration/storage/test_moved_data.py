@@ -21,7 +21,7 @@ from coord.storage.damaged_log import FilesMissing
 from coord.testing import embedded_ensemble, embedded_server
 from tests.support.syncs import replace_syncs
 from tests.support.waiting import WAIT_SECONDS, until
-from tests.unit.operating.test_rollback import clock  # noqa: F401  pytest finds this fixture by its name
+from tests.unit.operating.command_clock import clock_fixture  # noqa: F401 (a fixture)
 from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 UNUSED_LOG = "a log that this server does not use"

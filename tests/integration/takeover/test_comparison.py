@@ -28,7 +28,7 @@ from coord.testing import server_in_thread
 from tests.integration.takeover.host import FOLLOWING, JAAS, assert_warnings, refusal, warnings_in
 from tests.support.servers import free_port
 from tests.support.waiting import WAIT_SECONDS
-from tests.unit.takeover.test_skipped_steps import earlier, member
+from tests.unit.takeover.sample_members import earlier, member
 
 pytestmark = [
     pytest.mark.slow,

@@ -14,7 +14,7 @@ from tests.interop.takeover.zookeeper_process import ZooKeeperProcess
 from tests.support.servers import Implementation
 from tests.unit.operating.backups import zoo_cfg
 from tests.unit.takeover.sample_archives import SAMPLE, unpacked
-from tests.unit.takeover.test_tokens import STATS, member
+from tests.unit.takeover.small_snapshots import STATS, member
 
 
 @pytest.mark.java

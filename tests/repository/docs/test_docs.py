@@ -40,7 +40,7 @@ from tests.repository.docs.documents import (
     program,
 )
 from tests.repository.docs.readers import Environments, ReadersPage
-from tests.repository.test_tidy import MAY_IMPORT
+from tests.repository.import_rules import MAY_IMPORT
 from tests.support.extent import NIGHTLY, nightly_only
 from tests.support.servers import Implementation, ServerProcess
 from tests.support.tools import require_module

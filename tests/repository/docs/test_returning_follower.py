@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from coord.recipes.kafka.broker_side.replica_progress import ReplicaProgress
 from demos.replicated_log import Log, Record
-from tests.unit.recipes.kafka.test_replica_progress import maximal_isr
+from tests.unit.recipes.kafka.partition_leader import maximal_isr
 
 WRITES_PER_SECOND = 100
 RESTART_SECONDS = 14

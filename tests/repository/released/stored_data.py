@@ -51,10 +51,9 @@ from tests.repository.released.server_interface import HOST, four_letter_word, r
 from tests.repository.released.stored_schedules import write_schedules
 from tests.support.archives import pack
 from tests.support.waiting import WAIT_SECONDS, wait_until
-from tests.unit.recipes.kafka import test_eligible_leaders
+from tests.unit.recipes.kafka.failure_histories import fail_in_turn, fail_with_minimum
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, until_led, until_view
-from tests.unit.recipes.kafka.test_last_in_sync import fail_in_turn
-from tests.unit.recipes.kafka.test_replica_removals import cleaning, create_orders, move
+from tests.unit.recipes.kafka.removals import cleaning, create_orders, move
 
 FIFTY_YEARS = timedelta(days=50 * 365)
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
@@ -246,7 +245,7 @@ async def store_eligible_replica(data: Path, sample: Path) -> None:
         embedded_server(data_dir=data, max_session_timeout=session_seconds) as server,
         coord.connect(server.connect_string, timeout=session_seconds) as zk,
     ):
-        await test_eligible_leaders.fail_in_turn(zk, min_in_sync=2)
+        await fail_with_minimum(zk, min_in_sync=2)
         async with (
             broker(zk, 1, disk_id="first", min_in_sync=2),
             broker(zk, 2, disk_id="first", min_in_sync=2),

@@ -19,7 +19,7 @@ import coord
 from coord.internal.wall_time import unix_time
 from coord.recipes import Timetable
 from coord.testing import embedded_server
-from tests.unit.recipes.timetables.test_timetable import Log, working
+from tests.unit.recipes.timetables.workers import Log, working
 
 PATH = "/schedules"
 

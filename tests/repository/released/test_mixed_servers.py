@@ -20,7 +20,8 @@ from coord.__main__ import main
 from coord.blocking import connect
 from coord.wire.server_status import parse_status
 from tests.repository.released.lock_contender import PERMITS
-from tests.repository.released.test_mixed_workers import RELEASE, ROOT, released_source
+from tests.repository.released.sources import ROOT, released_source
+from tests.repository.released.test_mixed_workers import RELEASE
 from tests.support.servers import HOST, Implementation, ServerProcess, free_port
 from tests.support.waiting import WAIT_SECONDS, wait_until
 

@@ -16,26 +16,14 @@ from pathlib import Path
 import pytest
 
 from tests.repository.released.mixed_worker import LIMIT, PERIOD, REPEATS, WORKERS
-from tests.support.archives import unpack
+from tests.repository.released.sources import ROOT, released_source
 from tests.support.threaded_server import ThreadedServer
-from tests.support.tools import missing_program, require
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
 RELEASE = "b425e5a2c3608d6111b2a5c980a3abd11fae174e"
-ROOT = Path(__file__).parents[3]
 EVERY_WORKER = list(range(WORKERS))
-
-
-def released_source(commit, directory, paths=("coord", "recipes")):
-    """Unpack some paths of a release into `directory`, and return it."""
-    require(missing_program("git"))
-    command = ["git", "archive", "--output", str(directory / "release.tar"), commit, *paths]
-    archived = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    if archived.returncode:
-        require(f"the Git history with the commit {commit[:8]} is needed ({archived.stderr.strip()})")
-    return unpack(directory / "release.tar", directory)
 
 
 @pytest.fixture(scope="module")

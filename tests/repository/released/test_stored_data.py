@@ -44,6 +44,7 @@ from tests.repository.released.stored_schedules import PATH, open_schedules, run
 from tests.support.archives import unpack
 from tests.support.servers import free_ports
 from tests.support.waiting import until, wait_until
+from tests.unit.recipes.kafka.failure_histories import ask_operator, departed, settle, winner
 from tests.unit.recipes.kafka.kafka_cluster import (
     ORDERS,
     broker,
@@ -53,9 +54,7 @@ from tests.unit.recipes.kafka.kafka_cluster import (
     until_view,
     written,
 )
-from tests.unit.recipes.kafka.test_disk_ids import settle
-from tests.unit.recipes.kafka.test_last_in_sync import ask_operator, departed, winner
-from tests.unit.recipes.kafka.test_replica_removals import cleaning
+from tests.unit.recipes.kafka.removals import cleaning
 
 RELEASES = (
     "9dbd3dc9",

@@ -17,7 +17,7 @@ from tests.robustness.file_faults.hosts import Host, contents_of
 from tests.robustness.file_faults.interception import Site, intercept
 from tests.robustness.file_faults.scenarios import ZNODES, write_snapshot_and_log
 from tests.unit.operating.backups import a_backup
-from tests.unit.operating.test_rollback import clock  # noqa: F401 (a fixture)
+from tests.unit.operating.command_clock import clock_fixture  # noqa: F401 (a fixture)
 
 pytestmark = pytest.mark.usefixtures("clock")
 

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Iterator
 
 import pytest
 import trio
 import trio.testing
 
 from coord.bridge.fast_path import DirectReader
-from coord.client.connection.direct_read import ReadOwnership
-from coord.client.connection.transport import Transport
-from tests.unit.client.test_transport import plain
+from tests.unit.client.connected_sockets import shared
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="direct reads need epoll, which only Linux has"),
@@ -30,26 +27,6 @@ def frequent_switches() -> Iterator[None]:
     sys.setswitchinterval(1e-6)
     yield
     sys.setswitchinterval(before)
-
-
-@asynccontextmanager
-async def shared() -> AsyncIterator[tuple[ReadOwnership, Transport, trio.abc.Stream, list[bytes]]]:
-    """Yield the socket's ownership, both ends of a connection, and the data that the trio thread reads."""
-    async with plain() as (transport, far), trio.open_nursery() as nursery:
-        received: list[bytes] = []
-
-        async def receive() -> None:
-            with suppress(trio.ClosedResourceError):
-                while True:
-                    received.append(await transport.receive())
-
-        assert transport.allow_direct_io(receiving=True)
-        assert transport.read_ownership is not None
-        assert not transport.read_ownership.transfer_to("a", DirectReader())  # the trio thread is busy
-        nursery.start_soon(receive)
-        await trio.testing.wait_all_tasks_blocked()
-        yield transport.read_ownership, transport, far, received
-        await transport.close()
 
 
 async def test_only_the_owner_of_the_socket_reads() -> None:

@@ -11,7 +11,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from coord import Client, CoordError, Guard, SessionExpired
+from coord import Client, SessionExpired
+from tests.unit.client.guard_state import ask
 from tests.unit.client.scripted import client_of, open_scripted
 
 
@@ -47,15 +48,6 @@ async def test_request_cost_is_independent_of_guard_count(autojump_clock: MockCl
 
 
 # -- elsewhere than in the task that is guarded -----------------------------------------------------------
-
-
-def ask(guard: Guard) -> tuple[bool, type[Exception] | None]:
-    """Return whether the guard is lost, and what `ensure` raises."""
-    try:
-        guard.ensure()
-    except CoordError as error:
-        return guard.lost, type(error)
-    return guard.lost, None
 
 
 @pytest.mark.trio(run=trio.run)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import re
-import socket
 from itertools import pairwise
 from random import Random
 from typing import Any
@@ -24,38 +23,13 @@ from coord.client.connection.outage import (
 )
 from coord.client.connection.probes import find_read_write_server
 from coord.testing import embedded_server
+from tests.support.resolvers import Resolver
 from tests.unit.client.scripted import client_of, open_scripted
 from tests.unit.client.test_paths_and_hosts import take
 
 ONE = Address(Host("a", 2181), "192.0.2.1")
 TWO = Address(Host("::1", 2181), "::1")
 THREE = Address(Host("c", 2181), "")
-
-
-class Resolver(trio.abc.HostnameResolver):
-    """Resolves each name to 127.0.0.1 after the given number of seconds. Names without a number do not
-    exist."""
-
-    def __init__(self, **seconds: float) -> None:
-        self.seconds = seconds
-        self.asked: list[str] = []
-        self.asking = 0
-        trio.socket.set_custom_hostname_resolver(self)
-
-    async def getaddrinfo(self, host: Any, *_: object) -> Any:
-        name = host.decode() if isinstance(host, bytes) else host
-        self.asked.append(name)
-        if name not in self.seconds:
-            raise socket.gaierror(socket.EAI_NONAME, "no such name")
-        self.asking += 1
-        try:
-            await trio.sleep(self.seconds[name])
-        finally:
-            self.asking -= 1
-        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", 2181))]
-
-    async def getnameinfo(self, *_: object) -> Any:
-        raise NotImplementedError
 
 
 def hosts(*names: str) -> list[Host]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from functools import partial
@@ -22,6 +21,7 @@ from tests.support.certificates import Authority
 from tests.support.servers import HOST
 from tests.support.threaded_server import ThreadedServer
 from tests.support.tls_servers import TlsFront, forward, tls_front
+from tests.unit.client.connection_failures import reason_of_no_connection
 
 
 @pytest.fixture
@@ -48,22 +48,6 @@ async def test_reads_writes_and_watches(plain: str, authority: Authority) -> Non
                 assert (await watch.wait()).type is coord.EventType.CREATED
             assert len((await zk.get("/a"))[0]) == 900_000
             await zk.delete("/a")
-
-
-async def reason_of_no_connection(
-    hosts: str, tls: bool | TlsSettings | None, caplog: pytest.LogCaptureFixture, start_timeout: float = 1
-) -> str:
-    """Return the only warning while `hosts` refuse the client, without their address."""
-    caplog.set_level(logging.WARNING)
-    caplog.clear()
-    with pytest.raises(trio.TooSlowError):
-        async with coord.connect(hosts, tls=tls, start_timeout=start_timeout):
-            raise AssertionError("it is connected")
-    (message,) = [record.getMessage() for record in caplog.records if record.name == "coord.client"]
-    before, reason, after = message.partition(hosts)[0], message.partition(f"{hosts}: ")[2], "; still trying"
-    assert before == "no connection to "
-    assert reason.endswith(after)
-    return reason.removesuffix(after)
 
 
 @pytest.mark.slow

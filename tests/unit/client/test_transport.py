@@ -13,25 +13,10 @@ import trio
 import trio.testing
 
 from coord.client.connection.transport import Transport, transport_of
+from tests.unit.client.connected_sockets import plain
 
 SENDS_TO_FILL_SOCKET = 2 if sys.platform == "win32" else 1
 """Windows accepts a whole message of any size if the socket's buffer is not full yet."""
-
-
-@asynccontextmanager
-async def plain() -> AsyncIterator[tuple[Transport, trio.abc.Stream]]:
-    """Open a TCP connection, and yield both ends."""
-    listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    port = listeners[0].socket.getsockname()[1]
-    near = await trio.open_tcp_stream("127.0.0.1", port)
-    far = await listeners[0].accept()
-    await listeners[0].aclose()
-    transport = transport_of(near)
-    try:
-        yield transport, far
-    finally:
-        await transport.close()
-        await trio.aclose_forcefully(far)
 
 
 @asynccontextmanager

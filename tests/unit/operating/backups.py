@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from coord.storage.backup_file import BackupHeader, encode
+import coord
+from coord.client.backup import BackupPull
+from coord.operating.backups import online_backup
+from coord.state.machine import Machine
+from coord.storage.backup_file import BackupHeader, BackupReader, encode
 from coord.wire.records import CreateMode, CreateSessionRequest, Op
 from tests.unit.state.applier import Applier
 
@@ -37,3 +41,20 @@ def zoo_cfg(directory: Path, my_id: int = 0) -> str:
     path = directory / f"{my_id}.cfg"
     path.write_text(f"dataDir={data}\nclientPort=1\n{MEMBERS if my_id else ''}")
     return str(path)
+
+
+def restored(data: bytes) -> Machine:
+    reader = BackupReader(Path("state"))
+    machine = Machine.restore(list(reader.feed(data)))
+    reader.finish()
+    assert reader.header is not None
+    assert (reader.header.zxid, reader.header.znodes) == (machine.zxid, len(machine.tree.nodes))
+    return machine
+
+
+async def pull(zk: coord.Client) -> bytes:
+    found, pulled = b"", BackupPull(zk)
+    while data := await pulled.receive():
+        assert len(data) <= online_backup.CHUNK_BYTES
+        found += data
+    return found

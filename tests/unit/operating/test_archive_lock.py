@@ -9,7 +9,7 @@ import pytest
 
 from coord.operating.backups.archive_files import _locked
 from coord.storage.files import StorageFailed
-from tests.unit.storage.test_permissions import SERVICE, only_root
+from tests.unit.storage.other_user import SERVICE, only_root
 
 
 @pytest.fixture

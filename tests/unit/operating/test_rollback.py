@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import time
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -24,29 +23,10 @@ from tests.integration.cli.recorder import Recorder
 from tests.support.servers import free_port
 from tests.support.waiting import until
 from tests.unit.operating.backups import MEMBERS, a_backup, zoo_cfg
+from tests.unit.operating.command_clock import NOW, Clock, clock_fixture  # noqa: F401 (a fixture)
 from tests.unit.state.applier import Applier
 
-NOW = 75_000_000
-"""An epoch in March 2027. Its zxids have the bit that marks the ids of local sessions."""
 TOKEN = "chosen by the user"
-
-
-class Clock:
-    """The system's clock, which advances only while a command sleeps."""
-
-    def __init__(self) -> None:
-        self.seconds = start_of(NOW)
-
-    def sleep(self, seconds: float) -> None:
-        self.seconds += seconds
-
-
-@pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
-    clock = Clock()
-    monkeypatch.setattr(time, "time", lambda: clock.seconds)
-    monkeypatch.setattr(time, "sleep", clock.sleep)
-    return clock
 
 
 def state_in(epoch: int) -> Applier:

@@ -9,7 +9,7 @@ from coord.config.security_features import security_summary
 from coord.operating.monitoring.security_monitor import CHECK_SECONDS, REPEAT_SECONDS, SecurityMonitor
 from coord.replica.members.peer_info import PeerInfo
 from tests.unit.replica.member import Member
-from tests.unit.replica.test_membership import MEMBERS
+from tests.unit.replica.sample_members import MEMBERS
 
 ENSEMBLE = {"members": MEMBERS.members, "my_id": 1}
 SASL = frozenset({"sasl"})

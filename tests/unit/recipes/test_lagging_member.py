@@ -6,7 +6,7 @@ import trio
 from recipes import Barrier, BrokerRegistry, CyclicBarrier, LayoutConflict, Lock, LockLost, MemberNameTaken
 from tests.support.ensemble.lag import lagging_for
 from tests.support.waiting import time_limit
-from tests.unit.recipes.barriers.test_double_barrier import Member, until_members
+from tests.unit.recipes.barriers.double_members import Member, until_members
 from tests.unit.recipes.contenders import delete_unnoticed
 from tests.unit.recipes.kafka.kafka_cluster import broker
 from tests.unit.recipes.kafka.partition_leader import on_a_follower

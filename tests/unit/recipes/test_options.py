@@ -23,7 +23,7 @@ from recipes import (
     Semaphore,
     Topics,
 )
-from tests.unit.recipes.barriers.test_cyclic_barrier import ROOT, Worker, group_of
+from tests.unit.recipes.barriers.cyclic_workers import ROOT, Worker, group_of
 from tests.unit.recipes.contenders import until_children
 from tests.unit.recipes.kafka.kafka_cluster import broker, info, until_there
 from tests.unit.recipes.kafka.partition_leader import behind_proxy

@@ -2,54 +2,21 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 import pytest
 import trio
 
 from coord.recipes.semaphore.semaphore import BRIEF_WAIT_SECONDS
 from coord.state import selection
 from coord.wire.records import Op
-from recipes import CURATOR, KAZOO, Queue, Semaphore
+from recipes import KAZOO, Semaphore
 from tests.support.extent import NIGHTLY
 from tests.support.seeds import seeded_choices
 from tests.unit.recipes.faults import open_world
+from tests.unit.recipes.request_costs import PATH, a_queue, cost, each_layout, repeat, take_one
 
-PATH = "/line"
 LONG = 50_000 if NIGHTLY else 2_000
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
-each_layout = pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=lambda layout: layout.name)
-
-
-def a_queue(zk, layout=KAZOO, path=PATH):
-    return Queue(zk, path, layout=layout, lock_path=f"{path}-locks" if layout == CURATOR else None)
-
-
-async def cost(members, *jobs):
-    """Run the `jobs` concurrently. Return the members' requests by opcode, and the size of the replies."""
-    for member in members:
-        member.proxy.requests.clear()
-        member.proxy.reply_bytes = 0
-    async with trio.open_nursery() as nursery:
-        for job in jobs:
-            nursery.start_soon(job)
-    requests = Counter(op for member in members for op in member.proxy.requests)
-    return requests, sum(member.proxy.reply_bytes for member in members)
-
-
-def repeat(enter, times):
-    async def job():
-        for _ in range(times):
-            async with enter():
-                await trio.sleep(0.001)
-
-    return job
-
-
-async def take_one(queue):
-    async with queue.take(wait=False) as item:
-        return item.data
 
 
 @pytest.mark.slow

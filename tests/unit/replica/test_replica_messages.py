@@ -28,7 +28,7 @@ from coord.replica.members.replica_messages import (
 from coord.wire.client_names import sanitize_name
 from coord.wire.log_entry import Request, columns_of
 from coord.wire.records import Id
-from tests.unit.wire.test_log_entry import ANYTHING, LONGS, REQUESTS
+from tests.unit.wire.strategies import ANYTHING, LONGS, REQUESTS
 
 IDS = st.lists(LONGS, max_size=5).map(tuple)
 MESSAGES: st.SearchStrategy[Message] = st.one_of(

@@ -12,14 +12,12 @@ from coord.client.extensions import raise_tokens
 from coord.limits import RAISED_TOKEN_MAX
 from coord.recipes import Lock, Once, RateLimiter
 from coord.replica.clients.session_tracker import SESSION_ID_EPOCHS, avoid_session_ids
-from coord.state.acl import digest_identities
 from coord.testing import embedded_ensemble, embedded_server
 from coord.wire.records import ACL, ANYONE, Perms
 from tests.support.waiting import time_limit, until
+from tests.unit.replica.token_floor import HIGH, SETTINGS
 
 SUPER = [("digest", "super:secret")]
-SETTINGS = {"super_digest": digest_identities("super:secret", "sha1")[0].id}
-HIGH = 75_000_000 << 32 | 1234
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,7 @@ from coord.wire.peer_codec import Message
 from coord.wire.peer_messages import Payload
 from coord.zab.interfaces import Link
 from tests.support.certificates import Authority
-from tests.unit.server.test_selector import CountingIoLayer
+from tests.unit.server.selector_doubles import CountingIoLayer
 
 
 def shaken(directory: Path) -> tuple[TlsLayer, TlsLayer]:

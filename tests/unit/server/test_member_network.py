@@ -65,7 +65,7 @@ from tests.support.extent import extent
 from tests.support.servers import free_ports
 from tests.support.waiting import time_limit
 from tests.unit.server.members import TestMember, configs_of, running_ensemble
-from tests.unit.server.test_selector import CountingIoLayer
+from tests.unit.server.selector_doubles import CountingIoLayer
 
 SECRET = b"sixteen bytes or more"
 NARROW_BYTES = 4096

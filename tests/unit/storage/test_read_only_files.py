@@ -10,7 +10,7 @@ from coord.operating.backups.archive_files import _locked
 from coord.storage import snapshots
 from coord.storage.files import StorageFailed, delete_large_files
 from coord.storage.log import Log
-from tests.unit.storage.test_permissions import SERVICE
+from tests.unit.storage.other_user import SERVICE
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from coord.server.network.selector import SocketSelector
 from coord.testing.faults import Gate, GatedSocket, GatedStream
-from tests.unit.server.test_selector import CountingIoLayer, Listener
+from tests.unit.server.selector_doubles import CountingIoLayer, Listener
 
 
 @asynccontextmanager

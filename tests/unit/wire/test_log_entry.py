@@ -10,16 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.errors import ProtocolError
-from coord.wire.log_entry import Batch, Identities, Request, columns_of
-from coord.wire.records import Id, Op
+from coord.wire.log_entry import Batch, Request, columns_of
+from coord.wire.records import Id
+from tests.unit.wire.strategies import ANYTHING, REQUESTS
 
-TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=10)
-WHO: st.SearchStrategy[Identities] = st.lists(st.builds(Id, TEXT, TEXT), max_size=3).map(tuple)
-LONGS = st.integers(-(1 << 63), (1 << 63) - 1)
-OPS = st.sampled_from([int(op) for op in Op])
-REQUESTS: st.SearchStrategy[list[Request]] = st.lists(
-    st.tuples(LONGS, LONGS, OPS, WHO, st.binary(max_size=30)), min_size=1, max_size=8
-)
 ZXIDS = st.integers(0, (1 << 63) - 1000)
 
 
@@ -61,17 +55,6 @@ def test_arbitrary_bytes_raise_only_protocol_error(data: bytes) -> None:
         pass
 
 
-ANYTHING: st.SearchStrategy[Any] = st.recursive(
-    st.none()
-    | st.booleans()
-    | st.integers()
-    | st.floats(allow_nan=False)
-    | st.binary(max_size=48)
-    | st.binary(min_size=16, max_size=16)
-    | TEXT,
-    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(TEXT | st.integers(), inner, max_size=3),
-    max_leaves=12,
-)
 COLUMNS: list[Any] = [1, 2, b"\0" * 16, [], [[["ip", "127.0.0.1"]]], [b"body"]]
 
 

@@ -20,7 +20,7 @@ from tests.integration.deployment.helm.chart import (
     pod_of,
 )
 from tests.integration.deployment.helm.control_plane import control_plane
-from tests.repository.released.test_mixed_workers import released_source
+from tests.repository.released.sources import released_source
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.nightly

@@ -7,8 +7,10 @@ from trio.testing import wait_all_tasks_blocked
 from coord.wire.records import Op
 from recipes import BarrierLost, LayoutConflict
 from tests.support.waiting import until
-from tests.unit.recipes.barriers.test_cyclic_barrier import Worker, group_of, until_present
-from tests.unit.recipes.barriers.test_double_barrier import PATH, Member, quiet, until_members
+from tests.unit.recipes.barriers.cyclic_workers import Worker, group_of
+from tests.unit.recipes.barriers.double_members import PATH, Member, until_members
+from tests.unit.recipes.barriers.test_cyclic_barrier import until_present
+from tests.unit.recipes.barriers.test_double_barrier import quiet
 from tests.unit.recipes.contenders import end_session
 from tests.unit.recipes.kafka.partition_leader import behind_proxy
 

@@ -10,7 +10,7 @@ import trio
 from coord.tools.lock_listing import locks
 from recipes import DoubleBarrier, Lock
 from tests.integration.cli.recorder import Recorder
-from tests.unit.recipes.barriers.test_double_barrier import PATH, Member, until_members
+from tests.unit.recipes.barriers.double_members import PATH, Member, until_members
 from tests.unit.recipes.faults import open_world
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")

@@ -18,41 +18,19 @@ from coord.state.refused import Refused
 from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import (
-    CURATOR,
-    ContenderQueue,
-    Discovery,
-    Election,
     Lock,
-    ReadWriteLock,
-    Semaphore,
-    ServiceInstance,
 )
 from tests.support.leftovers import leftovers
+from tests.unit.recipes.base.container_blocks import BLOCKS, NO_CHILDREN, use
 from tests.unit.recipes.faults import cancel_everywhere, open_world
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 SCAN_SECONDS = Config().container_check_interval_ms / 1000 + 1
 SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="  # the password is "test"
-NO_CHILDREN = [ACL(Perms.ALL & ~Perms.CREATE, Id("world", "anyone"))]
 NO_ADMIN = [ACL(Perms.ALL & ~Perms.ADMIN, Id("world", "anyone"))]
-INSTANCE = ServiceInstance("web", "host", id="one")
 
-BLOCKS = {
-    "lock": lambda zk, path, **options: Lock(zk, path, **options),
-    "read lock": lambda zk, path, **options: ReadWriteLock(zk, path, **options).read,
-    "election": lambda zk, path, **options: Election(zk, path, **options).lead(),
-    "contender queue": lambda zk, path, **options: ContenderQueue(zk, path, **options).acquire(),
-    "semaphore": lambda zk, path, **options: Semaphore(zk, path, 2, **options),
-    "Curator's semaphore": lambda zk, path, **options: Semaphore(zk, path, 2, layout=CURATOR, **options),
-    "service": lambda zk, path, **options: Discovery(zk, path, **options).register(INSTANCE),
-}
 every_recipe = pytest.mark.parametrize("block", BLOCKS.values(), ids=BLOCKS)
-
-
-async def use(block, zk, path, **options):
-    async with block(zk, path, **options):
-        pass
 
 
 async def assert_nothing_is_left(server):

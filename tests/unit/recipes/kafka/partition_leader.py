@@ -82,3 +82,7 @@ async def on_a_follower():
             coord.connect(follower.connect_string, timeout=30) as own,
         ):
             yield zk, follower, own
+
+
+def maximal_isr(core):
+    return {core._leader, *(follower.id for follower in core._members())}

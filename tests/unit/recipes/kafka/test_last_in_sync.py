@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from contextlib import AsyncExitStack
 from functools import partial
 
 import pytest
@@ -23,12 +22,20 @@ from coord.recipes.kafka.records import (
     state_path,
     topic_path,
 )
-from recipes import BrokerRegistry, PartitionState, TopicPartition, Topics
+from recipes import PartitionState, TopicPartition, Topics
+from tests.unit.recipes.kafka.failure_histories import (
+    STATE,
+    ask_operator,
+    come_and_go,
+    departed,
+    fail_in_turn,
+    settle,
+    store_partition,
+    winner,
+)
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, until_view, written
 from tests.unit.recipes.kafka.partition_leader import leading
-from tests.unit.recipes.kafka.test_disk_ids import come_and_go, recover, settle, store_partition, until_state
-
-STATE = state_path(*ORDERS)
+from tests.unit.recipes.kafka.test_disk_ids import recover, until_state
 
 
 async def settle_uncleanly(zk):
@@ -40,37 +47,7 @@ async def run_controller(zk):
         await until_view(topics, lambda view: view.states[ORDERS].leader != NO_LEADER)
 
 
-async def ask_operator(zk):
-    await Topics(zk).elect_unclean(ORDERS)
-
-
 every_elector = pytest.mark.parametrize("elect", [run_controller, settle_uncleanly, ask_operator])
-
-
-async def winner(zk, elect, *live):
-    async with AsyncExitStack() as stack:
-        for broker_id in live:
-            await stack.enter_async_context(broker(zk, broker_id))
-        await elect(zk)
-        return (await Topics(zk).state(ORDERS)).leader
-
-
-async def fail_in_turn(zk, *brokers):
-    """Create `ORDERS` on these brokers, and let them fail in this order."""
-    replicas = tuple(sorted(brokers))
-    await store_partition(zk, brokers[-1], replicas, replicas)
-
-    async def control(term):
-        for failed in range(1, len(brokers) + 1):
-            await Topics(zk).settle(term, brokers[failed:], caught_up=())
-
-    await BrokerRegistry(zk).run_controller(98, control)
-
-
-async def departed(zk, path=STATE):
-    """Return the brokers that the state lists, with the first to leave first."""
-    entries = (await written(zk, path)).get("last_in_sync", [])
-    return [broker_id for broker_id, _ in sorted(entries, key=lambda entry: entry[1])]
 
 
 # -- the election ---------------------------------------------------------------------------------------

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
 import coord
-from coord.recipes.kafka.admin.inventories import InventoryReplica, parse_inventory
+from coord.recipes.kafka.admin.inventories import parse_inventory
 from coord.recipes.kafka.recovery_plans import Metadata, plan_recovery
 from coord.recipes.kafka.removals import ReplicaRemoval, encode_removal
 from coord.testing import embedded_server
@@ -18,16 +16,7 @@ from coord.wire.records import Op
 from recipes import PartitionState, TopicPartition, TopicRecord, Topics, WrongCluster
 from tests.support.proxy import Proxy, open_proxy
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker
-
-
-def log(**fields):
-    return InventoryReplica("orders", "A", 0, 3, 3, 10)._asdict() | fields
-
-
-def inventory(number, logs, **fields):
-    return json.dumps(
-        {"version": 1, "cluster_id": "shop", "broker_id": number, "replicas": logs} | fields, indent=1
-    ).encode()
+from tests.unit.recipes.kafka.sample_inventories import inventory, log
 
 
 def files(*disks):

@@ -7,10 +7,10 @@ from coord.recipes.kafka.records import NO_LEADER, decode_disk, disk_path, state
 from coord.wire.records import Op
 from recipes import BrokerRegistry, Topics
 from tests.support.waiting import until
+from tests.unit.recipes.kafka.failure_histories import come_and_go, fail_with_minimum, settle
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, until_gone, until_led
 from tests.unit.recipes.kafka.partition_leader import behind_proxy, elect
-from tests.unit.recipes.kafka.test_disk_ids import come_and_go, settle
-from tests.unit.recipes.kafka.test_eligible_leaders import OPTION, fail_in_turn
+from tests.unit.recipes.kafka.test_eligible_leaders import OPTION
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -29,7 +29,7 @@ async def test_a_broker_records_its_disk_if_another_one_was_recorded_a_moment_ag
 
 
 async def test_a_broker_whose_disk_record_has_just_been_deleted_is_not_eligible(zk):
-    await fail_in_turn(zk)
+    await fail_with_minimum(zk)
     async with broker(zk, 2, **OPTION):
         await zk.delete(disk_path(2))
         assert await settle(zk) == (NO_LEADER, (3,))

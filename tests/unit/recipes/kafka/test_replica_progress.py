@@ -8,14 +8,11 @@ import random
 import pytest
 
 from coord.recipes.kafka.broker_side.replica_progress import ReplicaProgress
+from tests.unit.recipes.kafka.partition_leader import maximal_isr
 
 LEADER_EPOCH = 7
 TOKEN = 100
 MAX_LAG = 10
-
-
-def maximal_isr(core):
-    return {core._leader, *(follower.id for follower in core._members())}
 
 
 class Partition:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
@@ -20,46 +19,14 @@ from tests.unit.recipes.kafka.kafka_cluster import (
     broker,
     controlled,
     until_gone,
-    until_there,
     until_view,
 )
-
-SUBSCRIPTION = "/admin/replica_removals/1"
+from tests.unit.recipes.kafka.removals import SUBSCRIPTION, cleaning, create_orders, move
 
 
 @pytest.fixture
 def tick_time():
     return 5.0
-
-
-@asynccontextmanager
-async def cleaning(zk, stored=(), *, hangs=False):
-    """Run broker 1 with `run_cleanup`, and yield the list of the removals that it gets."""
-    removals = []
-
-    async def discard(removal):
-        removals.append(removal)
-        if hangs:
-            await trio.sleep_forever()
-
-    async def list_stored():
-        return stored
-
-    async with broker(zk, 1) as me, trio.open_nursery() as nursery:
-        nursery.start_soon(BrokerRegistry(zk).run_cleanup, me, discard, list_stored)
-        await until_there(zk, SUBSCRIPTION)
-        yield removals
-        nursery.cancel_scope.cancel()
-
-
-async def create_orders(topics, assignment=None):
-    await topics.create("orders", assignment or {0: [2, 1], 1: [2, 1]})
-    return (await until_view(topics, lambda view: not view.leaderless)).topics["orders"].topic_id
-
-
-async def move(topics, target):
-    await topics.reassign({ORDERS: target})
-    await topics.wait_for_moves(timeout=10)
 
 
 async def test_a_move_removes_only_its_partition_and_only_earlier_epochs(zk):

@@ -7,7 +7,7 @@ import trio
 
 from coord.recipes.member_tracker import MemberTracker
 from tests.unit.recipes.faults import TIMEOUT, open_world
-from tests.unit.recipes.partitioner.test_partitioner import Floor
+from tests.unit.recipes.partitioner.floor import Floor
 from tests.unit.recipes.partitioner.test_partitioner_sticky import LETTERS, Run
 
 SETTLE = 5

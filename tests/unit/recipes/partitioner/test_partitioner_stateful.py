@@ -7,7 +7,8 @@ import trio
 from coord import NoNode
 from recipes import Partitioner
 from tests.unit.recipes.faults import FAULTS, Member, Step, World, stateful
-from tests.unit.recipes.partitioner.test_partitioner import ITEMS, PATH, Floor
+from tests.unit.recipes.partitioner.floor import ITEMS, Floor
+from tests.unit.recipes.partitioner.test_partitioner import PATH
 
 
 class Run:

@@ -11,7 +11,8 @@ import trio
 from coord.recipes.partitioner import sticky_share_of
 from recipes import LayoutConflict, Partitioner
 from tests.unit.recipes.faults import FAULTS, TIMEOUT, Step, World, open_world, stateful
-from tests.unit.recipes.partitioner.test_partitioner import PATH, Floor
+from tests.unit.recipes.partitioner.floor import Floor
+from tests.unit.recipes.partitioner.test_partitioner import PATH
 
 LETTERS = "abcdefgh"
 

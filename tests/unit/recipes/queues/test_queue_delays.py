@@ -15,7 +15,7 @@ from coord.wire.records import Op
 from recipes import OutcomeUnknown, Queue
 from tests.unit.recipes.faults import cancel_everywhere, open_world
 from tests.unit.recipes.queues.test_queue import take_all
-from tests.unit.recipes.test_request_counts import PATH, a_queue, cost, each_layout, repeat, take_one
+from tests.unit.recipes.request_costs import PATH, a_queue, cost, each_layout, repeat, take_one
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 

@@ -10,7 +10,7 @@ from coord.wire.records import Op
 from recipes import CURATOR, BrokerRegistry, Election, LayoutConflict, Lock, LockLost, Queue, Timetable
 from tests.unit.recipes.faults import cancel_everywhere, open_world
 from tests.unit.recipes.queues.test_queue import take_all
-from tests.unit.recipes.test_request_counts import PATH, a_queue, each_layout
+from tests.unit.recipes.request_costs import PATH, a_queue, each_layout
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 

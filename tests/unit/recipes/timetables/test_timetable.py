@@ -4,8 +4,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -23,6 +22,7 @@ from tests.support.proxy import Proxy, open_proxy
 from tests.support.servers import Implementation, chosen_implementation
 from tests.support.waiting import until
 from tests.unit.recipes.faults import cancel_everywhere
+from tests.unit.recipes.timetables.workers import MINUTE, Log, working
 
 pytestmark = pytest.mark.skipif(
     chosen_implementation() is not Implementation.COORD,
@@ -30,7 +30,6 @@ pytestmark = pytest.mark.skipif(
 )
 
 PATH = "/jobs"
-MINUTE = timedelta(minutes=1)
 BY_HAND = {"every": 10**9}
 """for a job that is due only when somebody starts it"""
 
@@ -38,37 +37,6 @@ BY_HAND = {"every": 10**9}
 @pytest.fixture
 def tick_time() -> float:
     return 5.0
-
-
-class Log:
-    """What the workers of a test have done."""
-
-    def __init__(self) -> None:
-        self.done: list[tuple[str, datetime]] = []
-
-    def work(self, worker: str, seconds: float = 0) -> Callable[[Run], Awaitable[None]]:
-        async def work(run: Run) -> None:
-            await trio.sleep(seconds)
-            self.done.append((worker, run.due))
-
-        return work
-
-    @property
-    def due(self) -> list[datetime]:
-        return [due for _, due in self.done]
-
-    def assert_each_once(self, interval: timedelta = MINUTE) -> None:
-        assert self.due == [self.due[0] + number * interval for number in range(len(self.due))]
-
-
-@asynccontextmanager
-async def working(*timetables: Timetable) -> AsyncIterator[trio.Nursery]:
-    async with trio.open_nursery() as nursery:
-        for timetable in timetables:
-            nursery.start_soon(timetable.run)
-        await trio.sleep(0.5)
-        yield nursery
-        nursery.cancel_scope.cancel()
 
 
 def timetable(zk: Client, work: Callable[[Run], Awaitable[object]], **options: Any) -> Timetable:

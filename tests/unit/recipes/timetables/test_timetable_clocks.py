@@ -8,7 +8,8 @@ import pytest
 import trio
 
 from coord.recipes.timetables.worker import time_of_day
-from tests.unit.recipes.timetables.test_timetable import timetable, working
+from tests.unit.recipes.timetables.test_timetable import timetable
+from tests.unit.recipes.timetables.workers import working
 
 
 async def test_a_clock_that_is_ahead_by_several_intervals_starts_no_run_early(zk):

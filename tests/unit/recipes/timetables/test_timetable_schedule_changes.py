@@ -15,7 +15,8 @@ from coord.recipes import Timetable
 from coord.recipes.timetables.worker import time_of_day
 from coord.testing import embedded_server
 from tests.support.proxy import open_proxy
-from tests.unit.recipes.timetables.test_timetable import PATH, Log, timetable, working
+from tests.unit.recipes.timetables.test_timetable import PATH, timetable
+from tests.unit.recipes.timetables.workers import Log, working
 
 
 class Deployment:

@@ -8,11 +8,14 @@ For threads, the same text is used without `async` and `await`. In each scenario
 
 from __future__ import annotations
 
+import ast
 import inspect
 import re
 import textwrap
 from collections.abc import Callable
 from typing import Any
+
+from _pytest.assertion.rewrite import rewrite_asserts
 
 Scenario = Callable[..., Any]
 
@@ -597,7 +600,11 @@ SCENARIOS: dict[str, Scenario] = {
 
 def for_threads(scenario: Scenario) -> Scenario:
     """Compile a scenario for `coord.blocking`, by removing `async` and `await` from its source."""
-    text = re.sub(r"\b(async|await) ", "", textwrap.dedent(inspect.getsource(scenario)))
+    source = re.sub(r"\b(async|await) ", "", textwrap.dedent(inspect.getsource(scenario)))
+    padding = "\n" * (scenario.__code__.co_firstlineno - 1)  # A traceback then shows the scenario's lines.
+    text = padding + source
+    tree = ast.parse(text)
+    rewrite_asserts(tree, text.encode())
     names: dict[str, Any] = {"Any": Any}
-    exec(compile(text, f"{scenario.__name__}, for threads", "exec", dont_inherit=True), names)
+    exec(compile(tree, scenario.__code__.co_filename, "exec", dont_inherit=True), names)
     return names[scenario.__name__]  # type: ignore[no-any-return]  # the function that the text defines

@@ -22,6 +22,7 @@ extensions = [
     "myst_parser",
     "sphinx.ext.autodoc",
     "docs.extensions.api",
+    "docs.extensions.design_pages",
     "docs.extensions.drawings",
     "docs.extensions.names",
     "docs.extensions.not_run",

@@ -311,12 +311,14 @@ def test_the_generated_reference_is_current(name: str) -> None:
 def test_a_table_of_contents_matches_its_toctrees(index: Path) -> None:
     """A Git host shows a toctree as raw text, so a visible list repeats its pages, in the same order."""
     text = text_of(index)
-    entries = entries_of(index)
-    listed = [page for _, page in entries]
+    listed = [page for _, page in entries_of(index)]
     toctrees = "".join(block.text for block in blocks(text) if block.language == "{toctree}")
     assert listed == [(index.parent / f"{name}.md").resolve() for name in toctrees.split() if "*" not in name]
 
-    for title, page in entries:
+
+@pytest.mark.parametrize("index", [*INDEXES, DESIGN_INDEX], ids=name_of)
+def test_a_table_of_contents_has_the_titles_of_its_pages(index: Path) -> None:
+    for title, page in entries_of(index):
         assert page == DESIGN_INDEX or f"# {title}" in text_of(page).splitlines(), page
 
 
@@ -334,7 +336,7 @@ def entries_of(index: Path) -> list[tuple[str, Path]]:
 def pages_from(page: Path) -> Iterator[Path]:
     """Yield `page` and all pages that are nested below it."""
     yield page
-    if page in INDEXES:
+    if page in (*INDEXES, DESIGN_INDEX):
         for _, child in entries_of(page):
             yield from pages_from(child)
 
@@ -361,7 +363,7 @@ SEARCHES = {
     "backpressure": "howto/capacity",
     "mTLS": "howto/security",
     "dead letter": "howto/queues",
-    "consensus": "design/consensus",
+    "architecture": "design/index",
 }
 """Search terms, each with the page that must be among its first three results."""
 
@@ -421,6 +423,16 @@ def test_the_search_finds_the_right_pages(site: Path) -> None:
     script = Path(__file__).with_name("search.js")
     found = json.loads(subprocess.check_output([node, script, site, *SEARCHES]))
     assert {term: found[term][:3] for term, page in SEARCHES.items() if page not in found[term][:3]} == {}
+    design_pages = {page for pages in found.values() for page in pages if page.startswith("design/")}
+    assert design_pages == {"design/index"}
+
+
+@pytest.mark.site
+@pytest.mark.timeout(600)  # the build takes minutes on a busy machine
+def test_the_architecture_page_leads_to_the_design_pages(site: Path) -> None:
+    assert set(re.findall(r'href="design/(\w+)\.html', text_of(site / "index.html"))) == {"index"}
+    linked = set(re.findall(r'href="(\w+)\.html', text_of(site / "design" / "index.html")))
+    assert {page.stem for page in DESIGN_INDEX.parent.glob("*.md")} - linked <= {"index"}
 
 
 def test_a_broken_link_is_found(tmp_path: Path) -> None:

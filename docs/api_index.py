@@ -138,12 +138,15 @@ def _is_own(value: Any) -> bool:
 
 
 def _has_public_constructor(cls: type) -> bool:
-    """Return whether users can instantiate the class: no required parameter has an internal type."""
+    """Return whether users can instantiate the class: no parameter is private, and no required one has an
+    internal type."""
     if issubclass(cls, BaseException | Enum) or getattr(cls, "_is_protocol", False):
         return False
     if not _is_own(inspect.getattr_static(cls, "__init__")) and not hasattr(cls, "_fields"):
         return False
     parameters = inspect.signature(cls).parameters.values()
+    if any(each.name.startswith("_") for each in parameters):
+        return False
     required = " ".join(str(each.annotation) for each in parameters if each.default is each.empty)
     scope = vars(sys.modules[cls.__module__])
     types = [scope.get(word) for word in re.findall(r"\w+", required) if word not in _public()]
@@ -168,8 +171,7 @@ def _members(cls: type) -> list[str]:
         else:
             lines.append(_item(f"`{title}`", docstring))
     if stored_arguments:
-        subject = "Each attribute" if len(stored_arguments) > 1 else "This attribute"
-        lines.insert(0, f"- {_listed(stored_arguments)}: {subject} holds the argument of the same name.")
+        lines.insert(0, f"- It stores {_listed(stored_arguments)}.")
     return lines
 
 

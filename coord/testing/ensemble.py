@@ -157,9 +157,9 @@ class EmbeddedEnsemble:
     # -- the network and time -------------------------------------------------------------------------
 
     def partition(self, *members: Any) -> Partition:
-        """Cut these members (given as objects or ids) off from the others until `heal`. They still reach each
-        other, and clients reach all members. If the arguments are coord clients instead, cut them off from
-        all members. Can be used as a ``with`` block."""
+        """Cut these members off from the others, or these coord clients off from all members, until `heal`.
+        Members are given as objects or ids. They still reach each other, and clients still reach them. Can be
+        used as a ``with`` block."""
         if are_clients(members):
             return self._partition_clients(members)
         isolated = {member if isinstance(member, int) else member.id for member in members}

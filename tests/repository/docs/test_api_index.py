@@ -30,7 +30,7 @@ def members_of(name: str) -> set[str]:
     """Return the members that the page lists under a class."""
     (items,) = re.findall(rf"^- \*\*`{name}\b.*\n((?:  - .*\n)*)", NAMES, re.MULTILINE)
     titles = "".join(item.partition("`: ")[0] for item in items.splitlines())
-    return set(re.findall(r"(?:- |`, )`(?:async )?(\w+)", titles))
+    return set(re.findall(r"(?:- |`, |It stores )`(?:async )?(\w+)", titles))
 
 
 @pytest.mark.parametrize("module", ["coord", "recipes", "coord.blocking", "coord.aio", "coord.testing"])
@@ -41,7 +41,7 @@ def test_it_has_every_public_name(module: str) -> None:
 
 def test_every_name_has_a_sentence() -> None:
     items = re.findall(r"^ *- .*", NAMES, re.MULTILINE)
-    assert [item for item in items if not re.search(r"`(\*\*)?: \S|Its members are", item)] == []
+    assert [item for item in items if not re.search(r"`(\*\*)?: \S|Its members are|It stores `", item)] == []
 
 
 @pytest.mark.parametrize(
@@ -61,6 +61,10 @@ def test_it_omits_internal_members() -> None:
     assert "end" in internal_members_of(recipes.Grant)
     listed = {name: members_of(name) & internal_members_of(cls) for name, cls in CLASSES.items()}
     assert {name: members for name, members in listed.items() if members} == {}
+
+
+def test_no_signature_has_a_private_parameter() -> None:
+    assert re.findall(r"^- \*\*`\w+\(.*\b_\w+=.*", NAMES, re.MULTILINE) == []
 
 
 def test_an_inherited_member_is_only_under_its_base_class() -> None:

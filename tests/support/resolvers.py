@@ -20,7 +20,7 @@ class Names(trio.abc.HostnameResolver):
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (self.addresses[name], int(port)))]
 
     async def getnameinfo(self, *_: object) -> Any:
-        raise NotImplementedError
+        raise NotImplementedError("these tests make no reverse lookups")
 
 
 class Resolver(trio.abc.HostnameResolver):
@@ -46,4 +46,4 @@ class Resolver(trio.abc.HostnameResolver):
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", 2181))]
 
     async def getnameinfo(self, *_: object) -> Any:
-        raise NotImplementedError
+        raise NotImplementedError("these tests make no reverse lookups")

@@ -21,7 +21,9 @@ async def reason_of_no_connection(
         async with coord.connect(hosts, tls=tls, start_timeout=start_timeout):
             raise AssertionError("it is connected")
     (message,) = [record.getMessage() for record in caplog.records if record.name == "coord.client"]
-    before, reason, after = message.partition(hosts)[0], message.partition(f"{hosts}: ")[2], "; still trying"
+    before = message.partition(hosts)[0]
+    reason = message.partition(f"{hosts}: ")[2]
+    after = "; still trying"
     assert before == "no connection to "
     assert reason.endswith(after)
     return reason.removesuffix(after)

@@ -68,7 +68,9 @@ def jks_of(key: bytes, chain: list[bytes], trusted: bytes, password: str, key_pa
     def certificate(data: bytes) -> bytes:
         return sized(b"X.509", 2) + sized(data)
 
-    secret, link, stream = key_password.encode("utf-16-be"), bytes(range(20)), b""
+    secret = key_password.encode("utf-16-be")
+    link = bytes(range(20))
+    stream = b""
     while len(stream) < len(key):
         link = sha1(secret + link).digest()
         stream += link

@@ -27,7 +27,9 @@ class Member:
         finish: bool = False,
         name: str | None = None,
     ) -> None:
-        self.inside, self.finish, self.through = trio.Event(), trio.Event(), trio.Event()
+        self.inside = trio.Event()
+        self.finish = trio.Event()
+        self.through = trio.Event()
         self.error: BaseException | None = None
         self.path = ""
         self._barrier = DoubleBarrier(zk, PATH, count, b"somebody", name=name)
@@ -48,4 +50,6 @@ class Member:
             self.through.set()
 
     def __str__(self) -> str:
-        return "through" if self.through.is_set() else "inside" if self.inside.is_set() else "waiting"
+        if self.through.is_set():
+            return "through"
+        return "inside" if self.inside.is_set() else "waiting"

@@ -70,10 +70,12 @@ class KeptValue(AsyncValue[T]):
             return await super().wait_transition(*args, **kwargs)
 
     async def _wait_for_match(self, matches: Callable[[T], bool]) -> T:
-        if self._failure.error is not None and matches(self.value):
-            return await super().wait_value(matches)
-        with self._failure.guard():
-            return await super().wait_value(matches)
+        value = self.value
+        if matches(value):
+            await trio.lowlevel.checkpoint()  # without a guard, because a failure does not undo the match
+        else:
+            value, _ = await self.wait_transition(lambda later, _: matches(later))
+        return value
 
 
 class KeptBool(KeptValue[bool], AsyncBool):

@@ -8,6 +8,7 @@ import trio
 import trio.testing
 
 from coord import ACL, AuthFailed, NoAuth, Perms, aio, blocking
+from coord.recipes.base.restore_failure import KeptBool, KeptValue, RestoreFailure
 from coord.testing import server_in_thread
 from coord.wire.records import ANYONE
 from recipes import BrokerInfo, BrokerRegistry, EphemeralNode
@@ -134,6 +135,38 @@ async def test_the_waits_return_when_the_znode_is_restored(zk, autojump_clock):
             began = trio.current_time()
             assert await node.present.wait_value(True, held_for=2)
             assert trio.current_time() - began >= 2
+
+
+async def test_a_wait_whose_value_matches_returns_although_the_failure_follows_at_once():
+    def fail_and_match(value):
+        failure.error = NoAuth()
+        failure.end_waits()
+        return value is False
+
+    failure = RestoreFailure()
+    present = KeptBool(False, failure)
+    with trio.testing.assert_checkpoints():
+        assert await present.wait_value(fail_and_match) is False
+    with pytest.raises(NoAuth):
+        await present.wait_value(True)
+
+
+async def test_a_wait_tests_each_value_once():
+    def is_three(value):
+        tested.append(value)
+        return value == 3
+
+    async def count():
+        for number in (2, 3):
+            await trio.testing.wait_all_tasks_blocked()
+            epoch.value = number
+
+    tested = []
+    epoch = KeptValue(1, RestoreFailure())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(count)
+        assert await epoch.wait_value(is_three) == 3
+    assert tested == [1, 2, 3]
 
 
 async def test_a_pending_update_outside_the_block_gets_the_error(zk, autojump_clock):

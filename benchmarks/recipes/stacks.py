@@ -3,7 +3,8 @@
 These are the two stacks between which a user chooses. Each has three members. Every contender is a process
 with one thread and one session, which is connected to a follower, either directly or through a relay that
 adds a network's delay. Both ensembles keep running. The load alternates between them once the JVMs are warm,
-and their order is reversed between rounds.
+and their order is reversed between rounds. coord's lock on one path is also measured on a standalone server
+and on a ``local:`` server.
 """
 
 from __future__ import annotations
@@ -12,11 +13,13 @@ import argparse
 import multiprocessing
 import statistics
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
+from pathlib import Path
 from threading import Barrier
 from typing import Final, NamedTuple
 from uuid import uuid4
@@ -28,6 +31,7 @@ from benchmarks.harness.output import Figure, print_environment, print_table
 from benchmarks.harness.servers import START_SECONDS, Ensemble, Implementation, installed, jvms_of
 from benchmarks.harness.warm_up import WarmUp
 from benchmarks.harness.wire import HOST, four_letter_word
+from benchmarks.local.locks import local_server
 from coord import blocking
 
 MEMBERS: Final = 3
@@ -50,8 +54,9 @@ class Workload(NamedTuple):
     """How long a contender holds the lock, and how long it then stays away."""
 
 
+ONE_PATH: Final = Workload("one path", 1)
 WORKLOADS: Final = (
-    Workload("one path", 1),
+    ONE_PATH,
     Workload("new paths", 1, new_paths=True),
     Workload("8 contenders", 8, work_seconds=0.001),
 )
@@ -106,22 +111,22 @@ def _work(seconds: float) -> None:
         time.sleep(seconds)
 
 
-def _rate(implementation: Implementation, port: int, workload: Workload, seconds: float) -> float:
+def _rate(implementation: Implementation, hosts: str, workload: Workload, seconds: float) -> float:
     """Return the acquisitions per second of all contenders together."""
     context = multiprocessing.get_context("spawn")
     with context.Manager() as manager, ProcessPoolExecutor(workload.contenders, context) as processes:
         start = manager.Barrier(workload.contenders)
-        contender = partial(_contend, implementation, f"{HOST}:{port}", workload, seconds, start)
+        contender = partial(_contend, implementation, hosts, workload, seconds, start)
         results = [processes.submit(contender) for _ in range(workload.contenders)]
         return sum(result.result() for result in results) / seconds
 
 
 def _request_ms(
-    implementation: Implementation, port: int, seconds: float, *, wait_for_release: bool = True
+    implementation: Implementation, hosts: str, seconds: float, *, wait_for_release: bool = True
 ) -> float:
     """Return the median time that a lock on a new path adds to a request, with pauses between requests."""
     times: list[float] = []
-    with _lock_factory(implementation, f"{HOST}:{port}", wait_for_release=wait_for_release) as lock_at:
+    with _lock_factory(implementation, hosts, wait_for_release=wait_for_release) as lock_at:
         deadline = time.monotonic() + seconds
         while not times or time.monotonic() < deadline:
             began = time.perf_counter()
@@ -133,19 +138,30 @@ def _request_ms(
 
 
 def _rows(
-    implementation: Implementation, port: int, distant_port: int, seconds: float
+    implementation: Implementation, hosts: str, distant_hosts: str, seconds: float
 ) -> dict[str, Callable[[], float]]:
     """Return a function that measures each row of this stack, by the row's name."""
     rows: dict[str, Callable[[], float]] = {}
     for workload in WORKLOADS:
         distant_name = f"{workload.name}, {ROUND_TRIP_MS} ms away"
-        rows[workload.name] = partial(_rate, implementation, port, workload, seconds)
-        rows[distant_name] = partial(_rate, implementation, distant_port, workload, seconds)
-    request = partial(_request_ms, implementation, distant_port, seconds)
+        rows[workload.name] = partial(_rate, implementation, hosts, workload, seconds)
+        rows[distant_name] = partial(_rate, implementation, distant_hosts, workload, seconds)
+    request = partial(_request_ms, implementation, distant_hosts, seconds)
     rows[REQUEST] = request
     if implementation is Implementation.COORD:
         rows[REQUEST_WITHOUT_WAIT] = partial(request, wait_for_release=False)
     return rows
+
+
+def _single_server_rows(seconds: float, exit_stack: ExitStack) -> dict[str, Callable[[], float]]:
+    """Return the rows for a standalone and a ``local:`` server, which run until `exit_stack` closes."""
+    standalone = exit_stack.enter_context(Ensemble.temporary(Implementation.COORD, 1))
+    directory = exit_stack.enter_context(tempfile.TemporaryDirectory(prefix="local-"))
+    local = exit_stack.enter_context(local_server(Path(directory, "served")))
+    return {
+        f"{ONE_PATH.name}, {name}": partial(_rate, Implementation.COORD, hosts, ONE_PATH, seconds)
+        for name, hosts in (("standalone server", standalone.hosts), ("local: server", local))
+    }
 
 
 class Stack:
@@ -160,14 +176,17 @@ class Stack:
         port = next(member.port for member in self._ensemble.members if member is not leader)
         print(four_letter_word(port, "srvr").splitlines()[0], file=sys.stderr)
         distant_port = exit_stack.enter_context(delayed(port, ROUND_TRIP_MS / 1000))
-        self._rows = _rows(implementation, port, distant_port, seconds)
+        hosts = f"{HOST}:{port}"
+        self._rows = _rows(implementation, hosts, f"{HOST}:{distant_port}", seconds)
+        if implementation is Implementation.COORD:
+            self._rows |= _single_server_rows(seconds, exit_stack)
         self._results: dict[str, list[float]] = {name: [] for name in self._rows}
 
         self._warm_up = WarmUp(jvms_of(self._ensemble.members), quick=quick)
         self._warm_up.run_steady_load(self._ensemble.addresses)
         for _ in self._warm_up.until_settled():
             for workload in WARM_UP:
-                _rate(implementation, port, workload, WARM_UP_FACTOR * seconds)
+                _rate(implementation, hosts, workload, WARM_UP_FACTOR * seconds)
             self._ensemble.delete_all_znodes()
 
     def measure_round(self) -> None:

@@ -41,6 +41,6 @@ def test_every_row_is_measured(implementation: Implementation) -> None:
         stack = stacks.Stack(implementation, 0.5, exit_stack, quick=True)
         stack.measure_round()
     rates = {figure.name: figure.value for figure in stack.medians()}
-    assert len(rates) == 2 * len(stacks.WORKLOADS) + (2 if implementation is Implementation.COORD else 1)
+    assert len(rates) == 2 * len(stacks.WORKLOADS) + (4 if implementation is Implementation.COORD else 1)
     assert min(rates.values()) > 0
     assert rates["one path, 2 ms away"] <= 1000 / stacks.ROUND_TRIP_MS

@@ -25,6 +25,7 @@ FEATURE_LEVELS = {
     "0.10.0": 8,
     "0.11.0": 8,
     "0.12.0": 8,
+    "0.13.0": 8,
 }
 """The highest feature level of each released version."""
 

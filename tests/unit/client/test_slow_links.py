@@ -356,7 +356,7 @@ async def test_a_frozen_backend_of_a_load_balancer_does_not_get_the_whole_wait(
             await zk.session.state.wait_value(coord.SessionState.CONNECTED)
 
 
-async def test_removing_the_host_ends_a_long_wait(autojump_clock, nursery):
+async def test_a_new_host_is_tried_after_the_long_wait(autojump_clock, nursery):
     member = Member()
     frozen = f"{HOST}:{await listen(nursery, member.serve)}"
     healthy = f"{HOST}:{await listen(nursery, Member().serve)}"
@@ -364,19 +364,23 @@ async def test_removing_the_host_ends_a_long_wait(autojump_clock, nursery):
         member.freeze()
         await trio.sleep(16)
         zk.set_hosts(healthy)
-        with trio.fail_after(2.5):
+        with trio.fail_after(24):
             await zk.session.state.wait_value(coord.SessionState.CONNECTED)
 
 
-@pytest.mark.parametrize("counts", [(1, 1), (1, 2)], ids=["the same list", "a list that keeps changing"])
-async def test_repeated_calls_of_set_hosts_do_not_prevent_the_long_wait(autojump_clock, nursery, counts):
+@pytest.mark.parametrize(
+    "lists",
+    [([0], [0]), ([0], [0, 1]), ([1], [0])],
+    ids=["the same list", "a host is added and removed", "the only host is replaced"],
+)
+async def test_repeated_calls_of_set_hosts_do_not_prevent_the_long_wait(autojump_clock, nursery, lists):
     member = Member()
     hosts = [f"{HOST}:{await listen(nursery, member.serve)}" for _ in range(2)]
     async with coord.connect(hosts[0], timeout=12) as zk:
         member.freeze()
-        for count in counts * 3:
+        for indexes in lists * 3:
             await trio.sleep(10)
-            zk.set_hosts(hosts[:count])
+            zk.set_hosts([hosts[index] for index in indexes])
     assert 24 in member.waits
 
 

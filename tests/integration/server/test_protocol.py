@@ -561,13 +561,16 @@ def test_refusal_codes(zk: RawClient, root: str, op: int, request_: Record, err:
     assert reply.zxid > 0
 
 
-def test_a_failed_write_consumes_a_zxid(zk: RawClient, root: str) -> None:
-    first = zk.delete(f"{root}/no")
-    second = zk.multi((Op.DELETE, DeleteRequest(f"{root}/no", -1)))
-    third = zk.create(f"{root}/a")
-    assert [second.zxid - first.zxid, third.zxid - second.zxid] == [1, 1]
-    assert (zk.exists(root).zxid, zk.ask(Op.PING, xid=Xid.PING).zxid) == (third.zxid, third.zxid)
-    assert zk.path(Op.SYNC, "/").zxid == third.zxid
+def test_a_failed_write_consumes_a_zxid(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """The shared server is unsuitable, because the expiry of an earlier test's session also takes a zxid."""
+    skip_if_server_missing()
+    with ServerProcess(tmp_path_factory.mktemp("zxids")) as process, RawClient.open(process.port) as zk:
+        first = zk.delete("/no")
+        second = zk.multi((Op.DELETE, DeleteRequest("/no", -1)))
+        third = zk.create("/a")
+        assert [second.zxid - first.zxid, third.zxid - second.zxid] == [1, 1]
+        assert (zk.exists("/").zxid, zk.ask(Op.PING, xid=Xid.PING).zxid) == (third.zxid, third.zxid)
+        assert zk.path(Op.SYNC, "/").zxid == third.zxid
 
 
 @pytest.mark.parametrize(

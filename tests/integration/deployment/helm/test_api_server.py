@@ -34,6 +34,7 @@ RELEASES = {
     "0.10.0": "6df5bac4f157b69612c903e6484014843576e99e",
     "0.11.0": "fb725b02d4233c6bbc70cd267c814fb1486729c7",
     "0.12.0": "b425e5a2c3608d6111b2a5c980a3abd11fae174e",
+    "0.13.0": "17d9d969482aa3eefb6121642050727cb6b827a6",
 }
 """The commits of the releases with a chart."""
 GOOD = {"backup": {"enabled": True}, "extraConfig": ["maxClientCnxns=200"]}

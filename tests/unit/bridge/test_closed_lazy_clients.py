@@ -1,0 +1,106 @@
+"""A closed `LazyClient` is freed, while its trio run or the background thread continues."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import pickle
+import weakref
+
+import pytest
+import trio
+
+import coord
+import recipes
+from coord import aio, blocking
+from coord.testing import embedded_server, redirect
+from tests.support.waiting import until, wait_until
+
+pytestmark = pytest.mark.slow  # a full garbage collection takes long
+
+
+def is_freed(reference: weakref.ref[object]) -> bool:
+    gc.collect()
+    return reference() is None
+
+
+def session_of(zk) -> weakref.ref[object]:
+    """Return a weak reference to the real session behind a threaded or an asyncio client."""
+    return weakref.ref(zk._real.session)
+
+
+@pytest.mark.parametrize("method", ["aclose", "detach"])
+async def test_a_closed_trio_client_is_freed(method):
+    async with embedded_server() as server:
+        zk = coord.LazyClient(server.connect_string)
+        async with recipes.Lock(zk, "/lock"):
+            session = weakref.ref(zk.session)
+        zk.session.owner = zk  # a callback of the program can form such a cycle
+        await getattr(zk, method)()
+        gc.collect()
+        with pytest.raises(coord.ClientClosed):
+            await zk.exists("/")
+        assert len(server.sessions()) == (method == "detach")
+        del zk
+        await until(lambda: is_freed(session), timeout=20)
+
+
+@pytest.mark.parametrize("ending", ["close", "detach", "block"])
+def test_a_closed_threaded_client_is_freed(coord_server, ending):
+    zk = blocking.LazyClient(coord_server.connect_string)
+    with blocking.Lock(zk, "/lock"):
+        session = session_of(zk)
+    if ending == "block":
+        with zk:
+            pass
+    else:
+        getattr(zk, ending)()
+    gc.collect()
+    with pytest.raises(coord.ClientClosed):
+        zk.exists("/")
+    del zk
+    wait_until(lambda: is_freed(session), timeout=20)
+
+
+def test_a_closed_asyncio_client_is_freed(coord_server):
+    async def use_and_close():
+        async with aio.LazyClient(coord_server.connect_string) as zk, aio.Lock(zk, "/lock"):
+            session = session_of(zk)
+        with pytest.raises(coord.ClientClosed):
+            await zk.exists("/")
+        return session
+
+    async def main():
+        session = await use_and_close()
+        await until(lambda: is_freed(session), timeout=20)
+
+    asyncio.run(main())
+
+
+def test_the_threaded_client_of_a_redirect_is_freed(coord_server):
+    zk = blocking.LazyClient(coord_server.connect_string)
+    with redirect(zk, coord_server.connect_string):
+        zk.exists("/")
+        session = session_of(zk)
+    wait_until(lambda: is_freed(session), timeout=20)
+    assert zk.exists("/")
+
+
+async def test_the_trio_client_of_a_redirect_is_freed():
+    async with embedded_server() as server, coord.LazyClient(server.connect_string) as zk:
+        with redirect(zk, server.connect_string):
+            await zk.exists("/")
+            session = weakref.ref(zk.session)
+        await until(lambda: is_freed(session), timeout=20)
+        assert await zk.exists("/")
+
+
+def test_a_lazy_client_keeps_nothing_of_a_finished_run(coord_server):
+    zk = coord.LazyClient(coord_server.connect_string)
+
+    async def use():
+        await zk.exists("/")
+        assert pickle.loads(pickle.dumps(zk)).hosts == zk.hosts
+        return weakref.ref(zk.session)
+
+    assert is_freed(trio.run(use))

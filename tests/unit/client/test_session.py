@@ -717,6 +717,24 @@ def test_a_one_shot_watch_is_not_disarmed_under_a_persistent_one() -> None:
     assert sent(session) == []
 
 
+@pytest.mark.parametrize("has_read_set_watch", [False, True])
+def test_the_removal_of_a_persistent_watch_waits_for_a_read_and_its_watch(has_read_set_watch: bool) -> None:
+    session = opened()
+    persistent = RecordingReceiver()
+    one_shot = RecordingReceiver()
+    session.watches.add(WatchKind.RECURSIVE, "/a", persistent)
+    session.submit(get("/a", one_shot))
+    sent(session)
+    session.remove_watcher(persistent)
+    assert sent(session) == []
+    session.receive(reply(1, err=0 if has_read_set_watch else ErrorCode.NO_NODE), 0)
+    if has_read_set_watch:
+        assert sent(session) == []
+        session.watches.drop(one_shot)  # as `DeletionWatch` does
+        session.receive(b"", 0)
+    assert [op for _, op, _ in sent(session)] == [Op.REMOVE_WATCHES]
+
+
 @pytest.mark.parametrize("end", ["answered", "withdrawn", "cut off", "expired"])
 def test_a_watch_is_disarmed_once_no_read_is_about_to_arm_it(end: str) -> None:
     session, watcher, other = opened(), RecordingReceiver(), RecordingReceiver()

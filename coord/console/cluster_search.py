@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
+from weakref import WeakKeyDictionary
 
 import trio
 
@@ -59,7 +60,7 @@ class ClusterSearch:
     """The handler that finds clusters, with its cache."""
 
     def __init__(self) -> None:
-        self._cache: dict[Client, tuple[float, _Level]] = {}
+        self._cache = WeakKeyDictionary[Client, tuple[float, _Level]]()
 
     async def find(self, zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
         """Return the chroots with brokers (the root as ""), and any `hidden` and `skipped` paths. If `fresh`
@@ -73,11 +74,10 @@ class ClusterSearch:
         await first.check(zk, ["", *top_level])
 
         now = trio.current_time()
-        self._cache = {client: (end, level) for client, (end, level) in self._cache.items() if now < end}
-        if zk not in self._cache or get_str(query, "fresh", "") == "1":
-            level = await _search_children(zk, top_level)
-            self._cache[zk] = now + CACHE_SECONDS, level
-        _, second = self._cache[zk]
+        expires_at, second = self._cache.get(zk, (now, _Level()))
+        if now >= expires_at or get_str(query, "fresh", "") == "1":
+            second = await _search_children(zk, top_level)
+            self._cache[zk] = now + CACHE_SECONDS, second
         deep = sorted(second.clusters)
         return {
             "clusters": first.clusters + deep[:DEEP_CLUSTERS_MAX],

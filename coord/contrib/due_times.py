@@ -22,6 +22,7 @@ from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
+from coord.internal.run_history import DATES
 from coord.internal.znode_names import znode_name
 
 try:
@@ -29,8 +30,6 @@ try:
 except ImportError:  # APScheduler 3.10 has no such trigger, and nothing is an instance of an empty tuple
     CalendarIntervalTrigger = ()
 
-DATES: Final = "#dates"
-"""The znode for all jobs with a date trigger. No job has this name, because "#" is percent-encoded."""
 SAME_TURN: Final = 0.95
 """Requests within this fraction of an interval mean the same turn. It is below 1 because delays vary."""
 TIMES_MAX: Final = 100

@@ -17,6 +17,8 @@ from typing import Any, Final, Self
 from coord.internal.run_outcomes import DONE, ERROR_MAX, FAILED, RUNNING, SKIPPED
 
 HISTORY: Final = "history"  # the name of the znode
+DATES: Final = "#dates"
+"""The znode for APScheduler's jobs with a date trigger. No job has this name: "#" is percent-encoded."""
 
 RECORDS: Final = 50
 """A history keeps this many recent records. Of the older records, it keeps this many that are running and

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import count
 from typing import Any
 
 import pytest
+import trio
 
 import coord
 from coord.internal.beat_record import BeatRecord
@@ -161,6 +164,99 @@ async def test_only_jobs_of_a_timetable_can_be_controlled(zk: coord.Client, orde
     with pytest.raises(coord.NoNode, match="but this job belongs to Celery"):
         await scheduled_jobs.control_job(zk, "/shop/entries/report", order)
     assert await text(zk, "/shop") == [f"report  Celery  last: {DUE} done"]
+
+
+async def put_apscheduler_job(zk: coord.Client, path: str) -> None:
+    async with Once(zk, path).turn("monday"):
+        await put(zk, f"{path}/history", History([run("done")]).encode())
+
+
+@pytest.mark.parametrize("name", ["report", "a/b", ""])
+async def test_remove_deletes_only_the_given_apscheduler_job(zk: coord.Client, name: str) -> None:
+    path = f"/jobs/{znode_name(name)}"
+    await put_apscheduler_job(zk, path)
+    await put_apscheduler_job(zk, "/jobs/other")
+    await scheduled_jobs.control_job(zk, path, "remove")
+    assert await zk.children("/jobs") == ["other"]
+
+
+async def test_remove_keeps_the_jobs_below_an_apscheduler_job(zk: coord.Client) -> None:
+    await put_apscheduler_job(zk, "/jobs/shop")
+    await put_apscheduler_job(zk, "/jobs/shop/report")
+    await scheduled_jobs.control_job(zk, "/jobs/shop", "remove")
+    assert await zk.children("/jobs/shop") == ["report"]
+    assert (await zk.get("/jobs/shop"))[0] == b""
+
+
+@pytest.mark.parametrize(
+    ("name", "command", "error"), [("#dates", "remove", coord.BadArguments), ("report", "skip", coord.NoNode)]
+)
+async def test_a_refused_command_keeps_an_apscheduler_job(
+    zk: coord.Client, name: str, command: str, error: type[Exception]
+) -> None:
+    await put_apscheduler_job(zk, f"/jobs/{name}")
+    with pytest.raises(error, match="expected a"):
+        await scheduled_jobs.control_job(zk, f"/jobs/{name}", command)
+    assert await zk.exists(f"/jobs/{name}/turns")
+
+
+async def test_remove_refuses_a_running_apscheduler_job(zk: coord.Client) -> None:
+    await put_apscheduler_job(zk, "/jobs/report")
+    async with Once(zk, "/jobs/report").turn("tuesday"):
+        znodes = await zk.count_descendants("/jobs")
+        with pytest.raises(coord.NotEmpty, match="a run holds or awaits its lock"):
+            await scheduled_jobs.control_job(zk, "/jobs/report", "remove")
+        assert await zk.count_descendants("/jobs") == znodes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_lock_znode", [False, True])
+async def test_remove_deletes_nothing_after_a_run_has_joined_the_queue(
+    zk: coord.Client, has_lock_znode: bool
+) -> None:
+    """The run begins after each possible number of the removal's round trips, until it comes too late."""
+
+    async def begin_run(path: str, round_trips: int) -> None:
+        for _ in range(round_trips):
+            await zk.exists("/")
+        transaction = zk.transaction()
+        if not await zk.exists(f"{path}/lock"):
+            transaction.create(f"{path}/lock")
+        transaction.create(f"{path}/lock/contender")
+        with suppress(coord.NoNode):
+            await transaction.commit()
+
+    for round_trips in count():
+        path = f"/jobs/{round_trips}"
+        await put_apscheduler_job(zk, path)
+        await zk.janitor.flush()
+        if not has_lock_znode:
+            with suppress(coord.NoNode):  # the server also deletes the empty container
+                await zk.delete(f"{path}/lock")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(begin_run, path, round_trips)
+            with suppress(coord.NotEmpty):
+                await scheduled_jobs.control_job(zk, path, "remove")
+        if await zk.exists(path) is None:
+            break
+        if (contender := await zk.exists(f"{path}/lock/contender")) is not None:
+            _, job = await zk.get(path)
+            assert job.pzxid <= contender.czxid, "a child was deleted after the run had joined the queue"
+            await zk.delete(f"{path}/lock/contender")
+        await scheduled_jobs.control_job(zk, path, "remove")
+        assert await zk.exists(path) is None
+    assert round_trips > 5
+
+
+@pytest.mark.slow
+async def test_remove_deletes_more_records_than_fit_into_one_request(zk: coord.Client) -> None:
+    await put_apscheduler_job(zk, "/jobs/report")
+    for shard in range(12):
+        async with zk.transaction() as transaction:
+            for number in range(100):
+                transaction.create(f"/jobs/report/turns/{shard}-{number:01000}")
+    await scheduled_jobs.control_job(zk, "/jobs/report", "remove")
+    assert await zk.children("/jobs") == []
 
 
 @pytest.mark.parametrize(("seconds", "shown"), [(90, "90s"), (300, "5m"), (7200, "2h")])

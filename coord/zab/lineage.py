@@ -39,10 +39,18 @@ class LineageTracker:
     def __init__(self, history: History, saved: Lineage, committed: Iterable[int]) -> None:
         """`saved` is the lineage on disk, which may be outdated. The zxids in `committed` are committed."""
         self._history = history
-        self._saved = saved
+        self._save(saved)
         ends = {epoch_of(end): end for end in history.ends}
         # A damaged log may end before a committed zxid.
         self._watermark = max((min(zxid, ends.get(epoch_of(zxid), 0)) for zxid in committed), default=0)
+
+    def _save(self, lineage: Lineage) -> None:
+        self._saved = lineage
+        self._tags = _tags_of(lineage)
+
+    def tag_of(self, epoch: int) -> int:
+        """Return the epoch's tag, or 0 if it is unknown."""
+        return self._tags.get(epoch, 0)
 
     @property
     def watermark(self) -> int:
@@ -51,19 +59,18 @@ class LineageTracker:
 
     def lineage(self, current_epoch: int) -> Lineage:
         ends = list(self._history.ends)
-        tags = _tags_of(self._saved)
         first = epoch_of(ends[0])
-        if first in tags:  # otherwise an unknown part lies between the saved epochs and the log
+        if first in self._tags:  # otherwise an unknown part lies between the saved epochs and the log
             ends[:0] = [end for end in self._saved.ends if epoch_of(end) < first]
         if current_epoch > epoch_of(ends[-1]):
             ends.append(current_epoch << 32)
         kept = tuple(ends[-EPOCHS_KEPT:])
-        return Lineage(kept, tuple(tags.get(epoch_of(end), 0) for end in kept), self.watermark)
+        return Lineage(kept, tuple(self.tag_of(epoch_of(end)) for end in kept), self.watermark)
 
     def begin_epoch(self, epoch: int, tag: int) -> None:
         """Record the tag of a new epoch that this member leads."""
         lineage = self.lineage(epoch)
-        self._saved = lineage.replaced(tags=(*lineage.tags[:-1], tag))
+        self._save(lineage.replaced(tags=(*lineage.tags[:-1], tag)))
 
     def adopt(self, leaders: Lineage) -> Lineage:
         """Adopt the leader's lineage before synchronizing with it. Return the lineage to save: the leader's,
@@ -74,7 +81,7 @@ class LineageTracker:
         earlier = [end for end in ours.ends if epoch_of(end) < first] if first in tags else []
         tags |= {epoch: tag for epoch, tag in _tags_of(leaders).items() if tag}
         ends = (*earlier, *leaders.ends)
-        self._saved = Lineage(ends, tuple(tags.get(epoch_of(end), 0) for end in ends))
+        self._save(Lineage(ends, tuple(tags.get(epoch_of(end), 0) for end in ends)))
         return self._saved
 
 

@@ -58,9 +58,7 @@ class ChangeRecorder:
         self._context.recent.restart(zxid, self._tag_of(epoch_of(zxid)))
 
     def _tag_of(self, epoch: int) -> int:
-        lineage = self._context.peer.status().lineage
-        tags = {epoch_of(end): tag for end, tag in zip(lineage.ends, lineage.tags, strict=True)}
-        return tags.get(epoch, 0) & _LONG_MAX or self._own_tag
+        return self._context.peer.tag_of(epoch) & _LONG_MAX or self._own_tag
 
     def begin_epoch(self, first_zxid: int) -> None:
         """Call this before the first entry of an epoch is applied."""

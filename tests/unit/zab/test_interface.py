@@ -15,6 +15,7 @@ from coord.zab.peer import Peer
 ATTRIBUTES = {"my_id", "role", "leader", "elected", "history", "configurations", "ready"}
 QUERIES = {
     *("leading", "may_propose", "has_live_leader", "quorum", "is_voter", "epochs", "committed", "status"),
+    "tag_of",
     *("all_committed", "disk_lags_commits", "needs_entry_for_admission", "needs_entry_for_reconfig"),
 }
 COMMANDS = {

@@ -21,6 +21,7 @@ from coord.internal.logs import fields
 from coord.operating.backups.archive_history import History, deployment_addresses
 from coord.replica.replica import Replica
 from coord.server.disk import background_process
+from coord.server.disk.maintenance import purge_log
 from coord.server.disk.writer import Disk
 from coord.server.threads import in_thread
 from coord.storage.files import total_size
@@ -50,6 +51,7 @@ class Archiver:
         self._disk = disk
         self._snapshots = snapshots
         self._archived_zxid = 0
+        self._unneeded_zxid = 0  # The server itself does not need its log up to this zxid.
         self._has_logged_failure = False
         self._has_gap = False  # Whether the purge of an unarchived segment has been reported.
 
@@ -87,6 +89,8 @@ class Archiver:
         if self._has_logged_failure:
             self._has_logged_failure = self._has_gap = False
             log.info("the archive has caught up", extra=fields(upto=f"0x{self._archived_zxid:x}"))
+        # A snapshot at startup precedes the first update, so its own purge cannot delete anything.
+        await purge_log(self._disk, min(self._unneeded_zxid, self._archived_zxid))
 
     async def _write(self, request: Mapping[str, object]) -> str:
         """Run the child process. Return why it failed, or "" if it succeeded."""
@@ -124,6 +128,7 @@ class Archiver:
 
     async def purgeable_zxid(self, upto_zxid: int) -> int:
         """Return the zxid up to which the log may be purged. `upto_zxid` is the server's own limit."""
+        self._unneeded_zxid = upto_zxid
         backlog = [
             segment
             for segment in await self._disk.closed_segments()

@@ -17,8 +17,10 @@ import trio
 import coord
 from coord.internal.local_directory import AUTOSTART_MARKER, STARTING
 from coord.internal.system.local_sockets import connect_in
+from coord.limits import SMALL_STATE_ITEMS, SNAPSHOT_SEGMENTS
 from coord.operating.commands.local_server import MODULE
 from coord.storage import metadata_files
+from coord.storage.log import Log
 from recipes import Lock
 from tests.integration.local import kills
 from tests.integration.local.local_servers import (
@@ -32,6 +34,7 @@ from tests.support.extent import NIGHTLY
 from tests.support.servers import errors_in
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS, time_limit, until, wait_until
+from tests.unit.storage.log_contents import proposals, zxids
 
 pytestmark = pytest.mark.slow
 
@@ -162,6 +165,23 @@ def test_an_idle_server_exits(directory: Path) -> None:
     wait_until(lambda: not servers_of(directory))
     assert "the server has been idle" in (home / "server.log").read_text()
     assert outputs([program(directory)]) == ["reporting"], "the next server finds what this one has left"
+
+
+def test_an_idle_server_finishes_its_snapshot(directory: Path) -> None:
+    """No client waits for this server, and its state is so large that a child process is needed."""
+    home = directory / "coord"
+    log = Log.open(home / "log")
+    for epoch in range(1, SNAPSHOT_SEGMENTS + 1):
+        for proposal in proposals(zxids(epoch, 1, SMALL_STATE_ITEMS // SNAPSHOT_SEGMENTS + 1)):
+            log.append(proposal.first_zxid, proposal.last_zxid, proposal.payload)
+        log.roll()
+    (home / AUTOSTART_MARKER).touch()
+    subprocess.run([sys.executable, "-m", MODULE, home, "0"], check=True, timeout=WAIT_SECONDS)
+    wait_until(lambda: not servers_of(directory))
+    assert "the server has been idle" in (home / "server.log").read_text()
+    assert len(os.listdir(home / "snapshots")) == 1
+    assert len(os.listdir(home / "log")) <= 1
+    assert outputs([program(directory)]) == ["reporting"]
 
 
 async def test_directories_that_cannot_be_used(directory: Path, tmp_path: Path) -> None:

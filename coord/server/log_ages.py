@@ -23,6 +23,7 @@ from coord.storage.metadata_files import load_line, save_line
 
 _PRECISION: Final = 32  # Checkpoints are merged if their distance is at most 1/32 of their age.
 _THINNING_MIN: Final = 64
+_THINNING_MAX: Final = 1024  # Short runs never double the number of checkpoints.
 _FORMAT: Final = re.compile(r"wall=(\d+) now=(\d+) marks=((?:\d+:\d+,?)*)")
 
 
@@ -37,7 +38,7 @@ class LogAges:
         self._checkpoints = list(checkpoints)
         self._offset_ms = self._now_ms = offset_ms  # on the checkpoints' clock, unlike `now_ms` below
         self._began_ms: int | None = None
-        self._thin_at = max(_THINNING_MIN, 2 * len(self._checkpoints))  # a number of checkpoints
+        self._thin_at = self._next_thinning()
 
     def checkpoint(self, now_ms: int, zxid: int) -> None:
         """Record that the state has reached `zxid` at the monotonic time `now_ms`. Call this frequently."""
@@ -62,7 +63,11 @@ class LogAges:
             if kept[-1].at_ms - point.at_ms > (self._now_ms - kept[-1].at_ms) // _PRECISION:
                 kept.append(point)
         self._checkpoints = [first, *reversed(kept)]
-        self._thin_at = max(_THINNING_MIN, 2 * len(self._checkpoints))
+        self._thin_at = self._next_thinning()
+
+    def _next_thinning(self) -> int:
+        """Return the number of checkpoints at which to thin them. Each thinning loses some precision."""
+        return min(max(_THINNING_MIN, 2 * len(self._checkpoints)), _THINNING_MAX)
 
     # -- the file `ages` ------------------------------------------------------------------------------
 

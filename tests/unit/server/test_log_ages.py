@@ -92,3 +92,19 @@ def test_years_of_checkpoints_take_little_space() -> None:
         ages.checkpoint(minute * 60_000, minute)
     assert len(ages.serialize(0)) < 16_000
     assert ages.age_ms(0) == 199_999 * 60_000
+
+
+@pytest.mark.slow
+def test_the_checkpoints_of_many_short_runs_take_little_space(tmp_path: Path) -> None:
+    runs = 120
+    checkpoints_per_run = 20
+    pause_ms = 300_000
+    for run in range(runs):
+        ages = LogAges.load(tmp_path, run * pause_ms)
+        for number in range(checkpoints_per_run):
+            ages.checkpoint(0, run * checkpoints_per_run + number)
+        log_ages.save(tmp_path, ages.serialize(run * pause_ms))
+    assert (tmp_path / "ages").stat().st_size < 16_000
+    for run in range(runs):
+        age_ms = (runs - 1 - run) * pause_ms
+        assert age_ms * 15 / 16 <= ages.age_ms(run * checkpoints_per_run) <= age_ms

@@ -45,6 +45,14 @@ async def test_a_closed_trio_client_is_freed(method):
         await until(lambda: is_freed(session), timeout=20)
 
 
+async def test_detach_returns_the_handle_without_waiting_for_the_close():
+    """The client's locks are lost meanwhile, which cancels an asyncio task that waits for the handle."""
+    async with embedded_server() as server, coord.LazyClient(server.connect_string) as zk:
+        handle = await zk.detach()
+        assert not zk._connector.stopped.is_set()
+        assert server.sessions() == (handle.id,)
+
+
 @pytest.mark.parametrize("ending", ["close", "detach", "block"])
 def test_a_closed_threaded_client_is_freed(coord_server, ending):
     zk = blocking.LazyClient(coord_server.connect_string)

@@ -21,7 +21,6 @@ from coord.internal.logs import fields
 from coord.operating.backups.archive_history import History, deployment_addresses
 from coord.replica.replica import Replica
 from coord.server.disk import background_process
-from coord.server.disk.maintenance import purge_log
 from coord.server.disk.writer import Disk
 from coord.server.threads import in_thread
 from coord.storage.files import total_size
@@ -31,6 +30,8 @@ log = logging.getLogger("coord.storage")
 
 POLL_SECONDS: Final = 30.0
 """The interval between checks for newly closed segments."""
+CATCH_UP_SECONDS: Final = 30.0
+"""How long a snapshot waits for the archive, which may hang."""
 SLOW_SECONDS: Final = 120.0
 """After this time, an archive that is still being written is reported as slow."""
 BACKLOG_BYTES_MAX: Final = 16 * 1024 * 1024 * 1024
@@ -51,9 +52,10 @@ class Archiver:
         self._disk = disk
         self._snapshots = snapshots
         self._archived_zxid = 0
-        self._unneeded_zxid = 0  # The server itself does not need its log up to this zxid.
         self._has_logged_failure = False
         self._has_gap = False  # Whether the purge of an unarchived segment has been reported.
+        self._update_requested = trio.Event()
+        self._next_update_done = trio.Event()
 
     @property
     def is_failing(self) -> bool:
@@ -62,8 +64,19 @@ class Archiver:
 
     async def run(self) -> None:
         while True:
+            done = self._next_update_done
+            self._next_update_done = trio.Event()
+            self._update_requested = trio.Event()
             await self.update()
-            await trio.sleep(POLL_SECONDS)
+            done.set()
+            with trio.move_on_after(POLL_SECONDS):
+                await self._update_requested.wait()
+
+    async def catch_up(self) -> None:
+        """Begin an update soon, and wait until it has succeeded, failed or taken too long."""
+        self._update_requested.set()
+        with trio.move_on_after(CATCH_UP_SECONDS):
+            await self._next_update_done.wait()
 
     async def update(self) -> None:
         """Archive the closed log segments that are fully committed. A leader may still truncate others."""
@@ -89,8 +102,6 @@ class Archiver:
         if self._has_logged_failure:
             self._has_logged_failure = self._has_gap = False
             log.info("the archive has caught up", extra=fields(upto=f"0x{self._archived_zxid:x}"))
-        # A snapshot at startup precedes the first update, so its own purge cannot delete anything.
-        await purge_log(self._disk, min(self._unneeded_zxid, self._archived_zxid))
 
     async def _write(self, request: Mapping[str, object]) -> str:
         """Run the child process. Return why it failed, or "" if it succeeded."""
@@ -128,7 +139,6 @@ class Archiver:
 
     async def purgeable_zxid(self, upto_zxid: int) -> int:
         """Return the zxid up to which the log may be purged. `upto_zxid` is the server's own limit."""
-        self._unneeded_zxid = upto_zxid
         backlog = [
             segment
             for segment in await self._disk.closed_segments()

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import cProfile
 import gc
+import logging
 import os
 import pstats
 import shutil
 from pathlib import Path
 
 import pytest
+import trio
 
 import coord
 from coord.config import Config
@@ -17,7 +19,9 @@ from coord.internal.sync_observer import SyncObserver
 from coord.operating.backups.archive_reader import find_files, replay
 from coord.replica import log_rolling
 from coord.replica.replica import Replica
+from coord.server.disk import maintenance
 from coord.server.disk.recovery import epoch_ends
+from coord.server.server import Server
 from coord.state.machine import Machine
 from coord.storage.damaged_log import FilesMissing
 from coord.storage.files import TRUNCATE_STEP_BYTES, delete_large_files
@@ -29,7 +33,7 @@ from coord.zab.configuration import Majority
 from coord.zab.interfaces import Epochs
 from coord.zab.peer import Peer
 from recipes import Cache, Lock
-from tests.support.waiting import until
+from tests.support.waiting import WAIT_SECONDS, until
 from tests.unit.storage.log_contents import zxid
 
 SEGMENTS = 3
@@ -40,6 +44,7 @@ RETAINED = 2
 @pytest.fixture(autouse=True)
 def few_segments(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_rolling, "SNAPSHOT_SEGMENTS", SEGMENTS)
+    monkeypatch.setattr(maintenance, "FINISH_SECONDS", WAIT_SECONDS)  # The disk may be busy.
 
 
 def a_server(directory: Path, **settings):
@@ -167,6 +172,54 @@ async def test_the_log_is_purged_once_it_is_archived(tmp_path: Path) -> None:
         machine, *_ = replay(find_files(archive), until_zxid=token)
         done = [path for path in machine.tree.nodes if path.startswith("/done/")]
         assert len(done) == count
+
+
+@pytest.mark.slow
+async def test_a_new_archive_gets_the_snapshot_that_a_start_displaces(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    archive = tmp_path / "archive"
+    tokens = await run_jobs(data, (RETAINED + 1) * SEGMENTS)
+    oldest = snapshots_in(data)[0]
+    async with a_server(data, archive_dir=archive):
+        await until(lambda: not oldest.exists() and list(archive.rglob("snapshot.*")))
+    machine, *_ = replay(find_files(archive), until_zxid=tokens[SEGMENTS])
+    assert machine.zxid == tokens[SEGMENTS]
+
+
+@pytest.mark.slow
+async def test_a_failing_archive_does_not_prevent_the_snapshot(tmp_path: Path) -> None:
+    archive = tmp_path / "archive"
+    archive.write_text("this is no directory")
+    await run_jobs(tmp_path, SEGMENTS)
+    async with a_server(tmp_path, archive_dir=archive) as server:
+        await until(lambda: not server.server.is_taking_snapshot)
+    assert snapshots_in(tmp_path)
+    assert len(segments_in(tmp_path)) == SEGMENTS
+
+
+async def test_a_long_purge_does_not_delay_a_stop(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    tokens = await run_jobs(tmp_path, SEGMENTS)
+    first, *others = segments_in(tmp_path)
+    monkeypatch.setattr(maintenance, "FINISH_SECONDS", 0)
+    monkeypatch.setattr(maintenance, "FILES_PER_DELETION", 1)
+    caplog.set_level("INFO", "coord.storage")
+
+    def stop_after_first_file(record: logging.LogRecord) -> bool:
+        if record.msg == "purged":
+            scope.cancel()
+        return True
+
+    monkeypatch.setattr(maintenance.log, "filters", [stop_after_first_file])
+    with trio.CancelScope() as scope:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(
+                Server(Config(client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path)).run
+            )
+    assert first not in segments_in(tmp_path)
+    assert set(others) <= set(segments_in(tmp_path))
+    assert await finished_jobs(tmp_path) == tokens
 
 
 @pytest.mark.slow

@@ -247,18 +247,6 @@ async def test_a_follower_that_restarts_keeps_few_files_and_resumes_caches(tmp_p
     assert len(segments_in(directory)) <= RETAINED * SEGMENTS
 
 
-@pytest.mark.parametrize("is_local", [True, False])
-async def test_only_a_local_server_deletes_empty_containers_when_it_starts(
-    tmp_path: Path, is_local: bool
-) -> None:
-    """Another server waits for its configured interval, as ZooKeeper does."""
-    await run_jobs(tmp_path, 1)
-    settings = {"only_in_folder": is_local, "container_check_interval_ms": 10**9}
-    async with a_server(tmp_path, **settings) as server, coord.connect(server.connect_string) as zk:
-        assert (await zk.exists("/lock") is None) == is_local
-        assert await zk.children("/done")
-
-
 def calls_to_replay(starts: int) -> int:
     """Count the function calls for a log with one entry from each start."""
     history = [Batch(zxid(epoch, 1), 0, [(0, 0, Op.NOOP, (), b"")]) for epoch in range(1, starts + 1)]

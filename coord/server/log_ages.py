@@ -6,8 +6,8 @@ applied, and the time. An entry is at least as old as the first checkpoint whose
 
 The checkpoints' clock accumulates across restarts: it follows the monotonic clock while the server runs, and
 only the downtime is measured with the wall clock. The checkpoints are saved in the file `ages`, as `marks`.
-On a new disk, all ages start at zero. Old checkpoints are thinned out, which underestimates an age by up to
-about 3%.
+On a new disk, all ages start at zero. Old checkpoints are thinned out, which underestimates an age by about
+3%, and by more after many short runs.
 """
 
 from __future__ import annotations

@@ -72,11 +72,12 @@ class Archiver:
             with trio.move_on_after(POLL_SECONDS):
                 await self._update_requested.wait()
 
-    async def catch_up(self) -> None:
-        """Begin an update soon, and wait until it has succeeded, failed or taken too long."""
+    async def catch_up(self, zxid: int) -> bool:
+        """Begin an update soon, and wait for it. Return whether the log is archived up to `zxid`."""
         self._update_requested.set()
         with trio.move_on_after(CATCH_UP_SECONDS):
             await self._next_update_done.wait()
+        return self._archived_zxid >= zxid
 
     async def update(self) -> None:
         """Archive the closed log segments that are fully committed. A leader may still truncate others."""

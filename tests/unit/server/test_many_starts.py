@@ -187,14 +187,16 @@ async def test_a_new_archive_gets_the_snapshot_that_a_start_displaces(tmp_path: 
 
 
 @pytest.mark.slow
-async def test_a_failing_archive_does_not_prevent_the_snapshot(tmp_path: Path) -> None:
+async def test_a_start_takes_no_snapshot_while_the_archive_fails(tmp_path: Path) -> None:
     archive = tmp_path / "archive"
     archive.write_text("this is no directory")
     await run_jobs(tmp_path, SEGMENTS)
     async with a_server(tmp_path, archive_dir=archive) as server:
         await until(lambda: not server.server.is_taking_snapshot)
-    assert snapshots_in(tmp_path)
+    assert not snapshots_in(tmp_path)
     assert len(segments_in(tmp_path)) == SEGMENTS
+    async with a_server(tmp_path, archive_dir=archive, snap_count=2):
+        await until(lambda: snapshots_in(tmp_path), "the snapshot that snapCount requires")
 
 
 async def test_a_long_purge_does_not_delay_a_stop(
@@ -245,6 +247,20 @@ async def test_a_follower_that_restarts_keeps_few_files_and_resumes_caches(tmp_p
                     assert (stats.watch_resumptions, stats.watch_rereads) == (1, 0)
     assert len(snapshots_in(directory)) == RETAINED
     assert len(segments_in(directory)) <= RETAINED * SEGMENTS
+
+
+@pytest.mark.parametrize(("kept", "expected"), [(SEGMENTS, [SEGMENTS]), (SEGMENTS - 1, [])])
+def test_no_snapshot_is_due_at_an_end_that_was_truncated(kept: int, expected: list[int]) -> None:
+    """A later leader can send that entry again, but then no segment ends with it."""
+    history = [Batch(number, 0, [(0, 0, Op.NOOP, (), b"")]) for number in range(1, SEGMENTS + 1)]
+    rolling = log_rolling.LogRolling(Config(), history)
+    rolling.recovered(0, [batch.last_zxid for batch in history])
+    rolling.truncated(kept)
+    machine = Machine()
+    for batch in history:
+        machine.replay(batch)
+        rolling.applied(machine)
+    assert [due.zxid for due in rolling.due_snapshots] == expected
 
 
 def calls_to_replay(starts: int) -> int:

@@ -15,6 +15,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from coord.internal.child_python import child_environment, module_command
 from coord.internal.system.windows import file_locks, files, sockets
 from tests.windows.programs import python, run
 
@@ -53,6 +54,12 @@ def test_a_file_of_another_process_also_prevents_the_renaming(tmp_path, nested_f
     start(*python("import sys; file = open(sys.argv[1]); print('open'); input()", nested_file)).expect("open")
     with pytest.raises(PermissionError):
         (tmp_path / "old").rename(tmp_path / "new")
+
+
+def test_the_rules_reach_a_child_that_is_started_like_the_local_server():
+    command = module_command("coord.version", no_site=True)
+    imports = run(*command, env={**child_environment(), "PYTHONPROFILEIMPORTTIME": "1"}).stderr
+    assert "sitecustomize" in imports
 
 
 def test_a_read_only_file_cannot_be_written(nested_file):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -14,8 +15,9 @@ import pytest
 import trio
 
 import coord
+from coord import blocking
 from tests.integration.local.local_servers import PROGRAM
-from tests.support.waiting import WAIT_SECONDS
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -43,6 +45,34 @@ options = ["--timeout", "100", "--server", "local:" + sys.argv[1]]
 sys.exit(run([*options, "lock", "/job", "--", "echo", "locked"]))
 """
 
+START_CLEANUP_PROCESS = """
+import trio
+from coord.client.cleanup.process import cleanup_process
+
+print(trio.run(cleanup_process().start) is not None)
+"""
+
+SNAPSHOTS = "coord/snapshots/snapshot.*[0-9a-f]"
+
+AGENT = """
+import os, sys
+with open(os.path.join(os.path.dirname(__file__), "ran"), "a") as file:
+    print(sys.orig_argv, file=file)
+"""
+"""A stand-in for the `sitecustomize` of a monitoring agent. It records each process in which it runs."""
+
+IMPORT_HOOK = f"""
+import sys
+from importlib.machinery import PathFinder
+
+class Finder:
+    def find_spec(name, path=None, target=None):
+        return None if path else PathFinder.find_spec(name, {[str(ROOT), str(SITE)]})
+
+sys.meta_path.append(Finder)
+"""
+"""Provides all packages without an entry in `sys.path`, as an editable installation can."""
+
 
 @pytest.fixture(scope="module")
 def bare_python(tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -63,6 +93,16 @@ def output(*command, cwd: Path, **variables) -> str:
     )
     assert done.returncode == 0, done.stderr
     return done.stdout
+
+
+def link_packages(directory: Path, *names: str) -> None:
+    for name in names:
+        (directory / name).symlink_to(SITE / name)
+
+
+def link_direct_dependencies(directory: Path) -> None:
+    """Install coord's dependencies without their own dependencies, such as attrs."""
+    link_packages(directory, "trio", "trio_util", "cbor2")
 
 
 def child_path(*flags: str, cwd: Path, then: str = "", before: str = "", **variables) -> list[str]:
@@ -107,17 +147,83 @@ def test_a_replaced_zipapp_counts_as_a_different_version(tmp_path) -> None:
     assert len(hashes) == 2
 
 
-def test_the_user_site_directory_reaches_the_server(directory, tmp_path) -> None:
+@pytest.mark.parametrize("has_hook", [False, True], ids=["path entries", "import hook"])
+def test_the_user_site_directory_reaches_the_server(directory, tmp_path, has_hook: bool) -> None:
+    """The server runs the customizations in that directory only if it needs them for its imports."""
     user = Path(sysconfig.get_path("purelib", sysconfig.get_preferred_scheme("user"), {"userbase": tmp_path}))
     user.mkdir(parents=True)
-    (user / "packages.pth").write_text(f"{ROOT}\n{SITE}\n")
-    (user / "usercustomize.py").write_text(
-        f"import sys; print(sys.orig_argv, file=open('{tmp_path}/ran', 'a'))"
-    )
+    link_direct_dependencies(user)
+    (user / "hook.py").write_text(IMPORT_HOOK)
+    (user / "packages.pth").write_text("import hook\n" if has_hook else f"{ROOT}\n{SITE}\n")
+    (user / "usercustomize.py").write_text(AGENT)
     python = Path(sys.executable).resolve()  # a virtual environment ignores that directory
     said = output(python, "-c", PROGRAM, f"local:{directory}", cwd=tmp_path, PYTHONUSERBASE=str(tmp_path))
     assert said == "reporting\n"
-    assert "commands.local_server" in (tmp_path / "ran").read_text()
+    assert ("commands.local_server" in (user / "ran").read_text()) == has_hook
+
+
+def test_the_server_does_not_run_an_inherited_sitecustomize(directory, bare_python, tmp_path) -> None:
+    """The dependencies are in the same directory as that module, and the server still imports them."""
+    link_packages(tmp_path, *(package.name for package in SITE.iterdir()))
+    (tmp_path / "sitecustomize.py").write_text(AGENT)
+    path = os.pathsep.join([str(tmp_path), str(ROOT)])
+    said = output(bare_python, "-c", PROGRAM, f"local:{directory}", cwd=tmp_path, PYTHONPATH=path)
+    assert said == "reporting\n"
+    assert len((tmp_path / "ran").read_text().splitlines()) == 1  # only in the program
+
+
+def test_the_snapshot_process_does_not_run_it_either(directory, tmp_path) -> None:
+    (tmp_path / "sitecustomize.py").write_text(AGENT)
+    output(sys.executable, "-c", PROGRAM, f"local:{directory}", cwd=tmp_path, PYTHONPATH=str(tmp_path))
+    earlier_snapshots = set(directory.glob(SNAPSHOTS))
+    with blocking.connect(f"local:{directory}") as zk:
+        zk.create("/large")
+
+        def write_until_snapshot() -> bool:
+            zk.set("/large", bytes(1_000_000))
+            return bool(set(directory.glob(SNAPSHOTS)) - earlier_snapshots)
+
+        wait_until(write_until_snapshot, "a snapshot")
+    assert len((tmp_path / "ran").read_text().splitlines()) == 1  # only in the program
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a cleanup process")
+def test_the_cleanup_process_does_not_run_it_either(tmp_path) -> None:
+    (tmp_path / "sitecustomize.py").write_text(AGENT)
+    said = output(sys.executable, "-c", START_CLEANUP_PROCESS, cwd=tmp_path, PYTHONPATH=str(tmp_path))
+    assert said == "True\n"
+    assert len((tmp_path / "ran").read_text().splitlines()) == 1  # only in the program
+
+
+def test_a_sitecustomize_that_extends_the_path_need_not_run_again(directory, bare_python, tmp_path) -> None:
+    """Nix makes packages importable in this way."""
+    (tmp_path / "sitecustomize.py").write_text(f"{AGENT}sys.path += {[str(ROOT), str(SITE)]}")
+    said = output(bare_python, "-c", PROGRAM, f"local:{directory}", cwd=tmp_path, PYTHONPATH=str(tmp_path))
+    assert said == "reporting\n"
+    assert "commands.local_server" not in (tmp_path / "ran").read_text()
+
+
+def test_the_server_starts_if_it_needs_an_inherited_import_hook(directory, bare_python, tmp_path) -> None:
+    link_direct_dependencies(tmp_path)
+    (tmp_path / "sitecustomize.py").write_text(IMPORT_HOOK)
+    said = output(bare_python, "-c", PROGRAM, f"local:{directory}", cwd=tmp_path, PYTHONPATH=str(tmp_path))
+    assert said == "reporting\n"
+
+
+def test_the_server_starts_if_pythonpath_cannot_name_its_packages(directory, bare_python, tmp_path) -> None:
+    """The path of the virtual environment contains the separator of `PYTHONPATH`."""
+    venv = tmp_path / f"a{os.pathsep}b"
+    shutil.copytree(bare_python.parents[1], venv, symlinks=True)
+    packages = Path(sysconfig.get_path("purelib", "venv", {"base": venv}))
+    packages.parent.mkdir(parents=True)
+    packages.symlink_to(SITE)
+    assert output(venv / "bin/python", "-c", PROGRAM, f"local:{directory}", cwd=ROOT) == "reporting\n"
+
+
+def test_a_child_with_the_whole_environment_runs_an_inherited_sitecustomize(tmp_path) -> None:
+    (tmp_path / "sitecustomize.py").write_text(AGENT)
+    child_path(cwd=tmp_path, PYTHONPATH=str(tmp_path))
+    assert len((tmp_path / "ran").read_text().splitlines()) == 2
 
 
 def test_relative_entries_survive_a_change_of_directory(tmp_path) -> None:

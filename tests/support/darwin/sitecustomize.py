@@ -29,6 +29,7 @@ import collections
 import errno
 import fcntl
 import os
+import posix
 import resource
 import select
 import selectors
@@ -303,6 +304,14 @@ def start(original, process, command, *args, **kwargs):
     if isinstance(command, list) and command[:3] == [sys.executable, "-I", "-S"]:
         command = [sys.executable, "-P", *command[3:]]
     original(process, command, *args, **kwargs)
+
+
+@replace(posix, "posix_spawn")
+def spawn(original, path, command, *args, **kwargs):
+    """Keep the simulation in the local server, which would skip this module because of ``-S``."""
+    if command[1:3] == ["-S", "-P"]:
+        command = [command[0], *command[2:]]
+    return original(path, command, *args, **kwargs)
 
 
 PROCESSES = os.path.join(os.path.dirname(__file__), "processes")

@@ -156,6 +156,15 @@ def rename(original, src, dst, **kwargs):
     return original(src, dst, **kwargs)
 
 
+# -- child processes ----------------------------------------------------------------------------------
+
+
+@replace(_winapi, "CreateProcess")
+def create_process(original, application, command_line, *args):
+    """Keep these rules in the local server, which would skip this module because of ``-S``."""
+    return original(application, command_line.replace(" -S -P -m coord.", " -P -m coord.", 1), *args)
+
+
 # -- calls through ctypes -----------------------------------------------------------------------------
 
 SIO_TCP_INITIAL_RTO = 0x98000011

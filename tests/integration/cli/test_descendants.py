@@ -44,6 +44,29 @@ def job(tmp_path, monkeypatch):
         os.kill(job.pid(), signal.SIGKILL)
 
 
+def coord_with(*, orphan_seconds, report_seconds=0):
+    """Return the command `coord` with shorter times for the descendants that outlive the command's group."""
+    code = f"""
+import sys
+from coord.__main__ import main
+from coord.internal.system.posix import supervisors
+assert (supervisors.ORPHAN_SECONDS, supervisors.REPORT_SECONDS) == (60, 5)
+supervisors.ORPHAN_SECONDS = {orphan_seconds}
+supervisors.REPORT_SECONDS = {report_seconds}
+sys.exit(main())
+"""
+    return [sys.executable, "-c", code]
+
+
+IMPATIENT = coord_with(orphan_seconds=0)
+PATIENT = coord_with(orphan_seconds=3600)
+
+
+def start(program, server, *arguments, **options):
+    command = [*program, "--server", server.address, *arguments]
+    return subprocess.Popen(command, text=True, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, **options)
+
+
 def bash(script, job, *manner):
     return ["bash", "-c", "exec 2> /dev/null; " + script.format(job=shlex.join(job.command(*manner)))]
 
@@ -74,12 +97,16 @@ def assert_survives(job):
 @pytest.mark.parametrize("stop", STOPS)
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_the_job_ends_before_the_lock_passes_on(lasting, job, script, stop):
-    lock = [sys.executable, "-m", "coord", "--server", lasting.address, "lock", "--session-timeout", "60"]
+    lock = [*IMPATIENT, "--server", lasting.address, "lock", "--session-timeout", "60"]
     with Terminal([*lock, "/job", "--", *bash(SCRIPTS[script], job)]) as terminal:
         wait_until(job.beats)
         wait_for_renewals(terminal.pid)
         STOPS[stop](terminal)
         if (script, stop) == ("timeout", "Ctrl-C"):  # bash keeps waiting, as it does without coord
+            assert_survives(job)
+            assert in_line(lasting, "/job")
+            terminal.signal(signal.SIGTERM)
+        if stop == "hang-up" and script in ("timeout", "job control", "new session"):
             assert_survives(job)
             assert in_line(lasting, "/job")
             terminal.signal(signal.SIGTERM)
@@ -94,17 +121,106 @@ def test_the_job_ends_before_the_lock_passes_on(lasting, job, script, stop):
 @pytest.mark.parametrize("words", [["lock"], ["elect"], ["once", "--cron", "0 0 1 1 *"]], ids=lambda w: w[0])
 @pytest.mark.parametrize("script", ["timeout", "new session"])
 def test_sigterm_ends_a_job_that_has_just_started(lasting, job, words, script):
-    process = begin(lasting, *words, "/job", "--", *bash(SCRIPTS[script], job), stdin=subprocess.DEVNULL)
+    process = start(IMPATIENT, lasting, *words, "/job", "--", *bash(SCRIPTS[script], job))
     wait_until(job.beats)
     process.terminate()
     assert ended(process)[0] == 143
     assert job.is_dead()
 
 
+@pytest.mark.parametrize("script", ["timeout", "job control", "new session"])
+def test_a_job_in_another_group_keeps_the_lock_until_a_second_signal(lasting, job, script):
+    process = start(PATIENT, lasting, "lock", "/job", "--", *bash(SCRIPTS[script], job))
+    wait_until(job.beats)
+    process.terminate()
+    report = process.stderr.readline()
+    assert f"(pid {job.pid()})" in report
+    assert "a second signal will reach them" in report
+    assert_survives(job)
+    assert in_line(lasting, "/job")
+    process.terminate()
+    assert ended(process) == (143, "")
+    assert job.is_dead()
+
+
+COUNTING_JOB = """
+import pathlib, signal, time
+signal.signal(signal.SIGTERM, lambda *_: print("TERM", file=open("signals", "a"), flush=True))
+pathlib.Path("signals").touch()
+while not pathlib.Path("go").exists():
+    time.sleep(0.01)
+"""
+
+
+@pytest.mark.parametrize(("number", "expected"), [(signal.SIGTERM, "TERM\n"), (signal.SIGHUP, "")])
+def test_a_remaining_job_gets_one_sigterm_except_after_a_hang_up(lasting, tmp_path, number, expected):
+    command = ["bash", "-c", 'setsid "$@" & wait', "bash", sys.executable, "-IS", "-c", COUNTING_JOB]
+    signals = tmp_path / "signals"
+    process = start(IMPATIENT, lasting, "lock", "/job", "--", *command, cwd=tmp_path)
+    try:
+        wait_until(signals.exists)
+        process.send_signal(number)
+        assert "waiting for them" in process.stderr.readline()
+        wait_until(lambda: signals.read_text() == expected)
+        with pytest.raises(subprocess.TimeoutExpired):
+            process.wait(2.5)  # It searches for the job twice more.
+        assert in_line(lasting, "/job")
+    finally:
+        (tmp_path / "go").touch()
+    assert ended(process) == (128 + number, "")
+    assert signals.read_text() == expected
+
+
+LIKE_SU = """
+import os, signal, subprocess, sys, time
+shell = subprocess.Popen(["sh", "-c", sys.argv[1] + "; true"], start_new_session=True)
+try:
+    time.sleep(100)
+except KeyboardInterrupt:
+    os.kill(shell.pid, signal.SIGTERM)
+while not os.path.exists("go"):
+    time.sleep(0.01)
+signal.signal(signal.SIGINT, signal.SIG_DFL)
+signal.raise_signal(signal.SIGINT)
+"""
+"""After Ctrl-C, su(1) kills only its shell, and exits later without reaping it."""
+
+
+def test_the_job_of_su_keeps_the_lock_after_ctrl_c(lasting, job):
+    command = [sys.executable, "-IS", "-c", LIKE_SU, shlex.join(job.command())]
+    with Terminal([*PATIENT, "--server", lasting.address, "lock", "/job", "--", *command]) as terminal:
+        wait_until(job.beats)
+        wait_for_renewals(terminal.pid)
+        terminal.type(CTRL_C)
+        assert_survives(job)
+        wait_for_renewals(terminal.pid)
+        Path("go").touch()
+        terminal.wait_for("these processes are still running")
+        assert in_line(lasting, "/job")
+        terminal.type(CTRL_C)
+        wait_until(lambda: not in_line(lasting, "/job"))
+        assert job.is_dead()
+
+
+def test_a_daemon_that_still_has_the_terminal_survives_ctrl_c(lasting, job):
+    launcher = IN_NEW_SESSION.removesuffix(".wait()") + f"; subprocess.run({WAIT_FOR_GO!r}, shell=True)"
+    script = f"{shlex.join([sys.executable, '-IS', '-c', launcher])} {{job}}; touch detached; sleep 100"
+    lock = [*IMPATIENT, "--server", lasting.address, "lock", "/job", "--"]
+    with Terminal([*lock, *bash(script, job)]) as terminal:
+        wait_until(job.beats)
+        wait_for_renewals(terminal.pid)
+        Path("go").touch()
+        wait_until(Path("detached").exists)
+        wait_for_renewals(terminal.pid)
+        terminal.type(CTRL_C)
+        wait_until(lambda: not in_line(lasting, "/job"))
+        assert_survives(job)
+
+
 @pytest.mark.parametrize("number", [signal.SIGQUIT, signal.SIGKILL])
 def test_a_job_that_ignores_sigterm_keeps_the_lock_until_a_further_signal(lasting, job, number):
     command = bash("ulimit -c 0; " + SCRIPTS["new session"], job, "stubborn")
-    process = begin(lasting, "lock", "/job", "--", *command, stdin=subprocess.DEVNULL)
+    process = start(IMPATIENT, lasting, "lock", "/job", "--", *command)
     wait_until(job.beats)
     process.terminate()
     assert "waiting for them" in process.stderr.readline()
@@ -202,36 +318,31 @@ def test_a_job_that_its_parent_has_signalled_finishes_its_cleanup(lasting, tmp_p
     ended(process)
 
 
-FORWARDER = """
-import pathlib, signal, subprocess, sys, time
-job = subprocess.Popen(sys.argv[1:])
-def forward(*_):
-    deadline = time.monotonic() + 1
-    while time.monotonic() < deadline and not pathlib.Path("cleaning").exists():
-        time.sleep(0.01)
-    job.terminate()
-signal.signal(signal.SIGTERM, forward)
-pathlib.Path("forwarding").touch()
-job.wait()
-"""
-"""Like timeout(1), this program forwards SIGTERM. It delays that, so that two signals cannot be merged."""
-
-
-def test_a_job_whose_parent_forwards_sigterm_gets_it_once(lasting, tmp_path):
-    python = [sys.executable, "-IS", "-c"]
-    command = ["bash", "-c", 'setsid "$@" & wait', "bash", *python, FORWARDER, *python, CAREFUL_JOB]
+def test_a_long_cleanup_is_not_interrupted(lasting, tmp_path):
+    """The cleanup outlasts the report after five seconds."""
+    long_job = CAREFUL_JOB.replace(
+        "time.sleep(0.3)", 'while not pathlib.Path("go").exists(): time.sleep(0.01)'
+    )
+    script = "trap 'kill $!' EXIT; setsid \"$@\" & wait"
+    command = ["bash", "-c", script, "bash", sys.executable, "-IS", "-c", long_job]
     process = begin(lasting, "lock", "/job", "--", *command, cwd=tmp_path)
-    wait_until((tmp_path / "ready").exists)
-    wait_until((tmp_path / "forwarding").exists)
-    process.terminate()
+    try:
+        wait_until((tmp_path / "ready").exists)
+        process.terminate()
+        assert "these processes are still running" in process.stderr.readline()
+        with pytest.raises(subprocess.TimeoutExpired):
+            process.wait(1.5)
+        assert in_line(lasting, "/job")
+    finally:
+        (tmp_path / "go").touch()
     assert ended(process)[0] == 143
     assert (tmp_path / "cleaned").exists()
 
 
 def test_a_program_that_a_long_cleanup_starts_is_not_signalled(lasting, tmp_path):
-    job = "trap 'sleep 6 && touch cleaned; exit' TERM; touch ready; sleep 100 & wait"
+    job = "trap 'sleep 2.5 && touch cleaned; exit' TERM; sleep 100 & touch ready; wait"
     command = ["bash", "-c", 'setsid bash -c "$0" & wait', job]
-    process = begin(lasting, "lock", "/job", "--", *command, cwd=tmp_path)
+    process = start(IMPATIENT, lasting, "lock", "/job", "--", *command, cwd=tmp_path)
     wait_until((tmp_path / "ready").exists)
     process.terminate()
     assert ended(process)[0] == 143
@@ -240,7 +351,7 @@ def test_a_program_that_a_long_cleanup_starts_is_not_signalled(lasting, tmp_path
 
 def test_a_job_ends_if_its_ancestors_handle_the_signal_without_stopping_it(lasting, job):
     script = """trap 'exit 0' TERM; setsid bash -c 'trap exit TERM; "$@"; true' bash {job} & wait"""
-    process = begin(lasting, "lock", "/job", "--", *bash(script, job))
+    process = start(IMPATIENT, lasting, "lock", "/job", "--", *bash(script, job))
     wait_until(job.beats)
     process.terminate()
     assert ended(process)[0] == 0

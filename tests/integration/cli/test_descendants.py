@@ -202,11 +202,28 @@ def test_the_job_of_su_keeps_the_lock_after_ctrl_c(lasting, job):
         assert job.is_dead()
 
 
-def test_a_daemon_that_still_has_the_terminal_survives_ctrl_c(lasting, job):
-    launcher = IN_NEW_SESSION.removesuffix(".wait()") + f"; subprocess.run({WAIT_FOR_GO!r}, shell=True)"
-    script = f"{shlex.join([sys.executable, '-IS', '-c', launcher])} {{job}}; touch detached; sleep 100"
-    lock = [*IMPATIENT, "--server", lasting.address, "lock", "/job", "--"]
-    with Terminal([*lock, *bash(script, job)]) as terminal:
+DAEMON_STARTER = """
+import os, pathlib, signal, subprocess, sys, time
+launcher = os.fork()
+if not launcher:
+    subprocess.Popen(sys.argv[2:], start_new_session=True)
+    while not os.path.exists("go"):
+        time.sleep(0.01)
+    if sys.argv[1] == "killed":
+        signal.raise_signal(signal.SIGTERM)
+    os._exit(0)
+os.waitid(os.P_PID, launcher, os.WEXITED | os.WNOWAIT)
+signal.signal(signal.SIGINT, signal.SIG_DFL)
+pathlib.Path("detached").touch()
+time.sleep(100)
+"""
+"""Like su(1), this program does not reap its child. But its grandchild has left that child's session."""
+
+
+@pytest.mark.parametrize("parent", ["exited", "killed"])
+def test_a_daemon_that_still_has_the_terminal_survives_ctrl_c(lasting, job, parent):
+    command = [sys.executable, "-IS", "-c", DAEMON_STARTER, parent, *job.command()]
+    with Terminal([*IMPATIENT, "--server", lasting.address, "lock", "/job", "--", *command]) as terminal:
         wait_until(job.beats)
         wait_for_renewals(terminal.pid)
         Path("go").touch()

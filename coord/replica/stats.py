@@ -132,6 +132,7 @@ class ServerStats:
     fsynctime: Distribution = field(default_factory=Distribution)
     snapshottime: Distribution = field(default_factory=Distribution)
     snapshot_error_count: int = 0
+    digest_mismatches_count: int = 0
     dbinittime: Distribution = field(default_factory=Distribution)
     startup_snap_load_time: Distribution = field(default_factory=Distribution)
     startup_txns_load_time: Distribution = field(default_factory=Distribution)

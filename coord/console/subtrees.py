@@ -20,6 +20,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from coord import BadVersion, Client, CoordError, NoAuth, NodeExists, NoNode, NotEmpty, RequestFailed, Stat
+from coord.client.protocol.requests import check_listed_paths
 from coord.console.arguments import (
     get_bool,
     get_choice,
@@ -71,6 +72,7 @@ async def delete_children(zk: Client, fields: Fields, progress: Progress) -> Non
     `pzxid` is that of the parent when the dialog opened, so a child with a higher czxid was recreated."""
     path = get_str(fields, "path").rstrip("/")
     paths = [f"{path}/{name}" for name in get_str_list(fields, "names")]
+    check_listed_paths(zk.chroot, paths, "delete")
     pzxid = get_zxid(fields, "pzxid")
     if pzxid is not None:
         await _check_created_by(zk, paths, pzxid)

@@ -32,6 +32,12 @@ def is_valid_name(name: str) -> bool:
     return (name.isascii() and name.isprintable()) or re.search(_FORBIDDEN, name) is None
 
 
+def has_supplementary_character(path: str) -> bool:
+    """Whether `path` has a character above U+FFFF. A server can store such a path, although it is invalid,
+    because coord 0.13.0 and older accepted those letters in a transaction."""
+    return not path.isascii() and max(path) > "\uffff"
+
+
 def validation_error(path: str) -> str:
     """Return the reason why `path` is invalid, or "" if it is valid."""
     if not path.startswith("/"):

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from coord.errors import BadArguments
 from coord.internal.values import Duration, check_flag, checked_seconds, optional_seconds
 from coord.limits import TTL_MS_MAX
-from coord.wire.paths import is_valid, validation_error
+from coord.wire.paths import has_supplementary_character, is_valid, validation_error
 from coord.wire.records import (
     ACL,
     ANYONE,
@@ -46,6 +46,20 @@ def check_path(path: str, operation: str, *, sequential: bool = False) -> None:
         raise TypeError(f"{operation}: path must be a string, got {path!r}: pass one such as '/a'") from None
     if not is_accepted:
         raise BadArguments(f"invalid path: {validation_error(checked)}", path=path, operation=operation)
+
+
+def check_listed_paths(chroot: str, paths: Iterable[str], operation: str) -> None:
+    """Raise `BadArguments` with the remedy if the server has listed a znode that no request can name.
+    A caller's own argument belongs to `check_path`, because that znode need not exist."""
+    for path in paths:
+        if has_supplementary_character(path):
+            raise BadArguments(
+                f"the znode {chroot}{path} has an invalid path: {validation_error(path)}; coord 0.13.0 and "
+                "older accepted such names in a transaction. Delete the znode with kazoo, as "
+                '"Znodes with invalid paths" in docs/reference/server_rules.md explains',
+                path=path,
+                operation=operation,
+            )
 
 
 class Chroot:

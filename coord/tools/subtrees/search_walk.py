@@ -10,6 +10,7 @@ from collections import deque
 
 from coord import Client, CoordError, GetChildren, NoAuth
 from coord.client.compound_operations import read_many
+from coord.client.protocol.requests import check_listed_paths
 from coord.tools.formats import sort_names
 from coord.tools.subtrees.walk import next_list_count
 
@@ -30,6 +31,7 @@ class SearchWalk:
 
     def __init__(self, zk: Client, root: str, *, depth_first: bool = False) -> None:
         self._zk = zk
+        self._root = root
         self._depth_first = depth_first
         self._queue = deque([root])
         self._batch_size = 1
@@ -47,6 +49,8 @@ class SearchWalk:
         """Read the next batch of znodes. Returns the path and the child names of those that have children."""
         count = min(self._batch_size, len(self._queue))
         paths = [self._queue.popleft() for _ in range(count)]
+        if paths != [self._root]:
+            check_listed_paths(self._zk.chroot, paths, "search")
         replies = await read_many(self._zk, [GetChildren(path) for path in paths], batch=count)
         self.hidden += [path for path, reply in zip(paths, replies, strict=True) if isinstance(reply, NoAuth)]
         listed = [

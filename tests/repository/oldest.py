@@ -50,6 +50,7 @@ CORE_TESTS = {
         "tests/unit/wire/test_log_entry.py",
         "tests/unit/wire/test_peer_codec.py",
         "tests/unit/storage/test_formats.py",
+        "tests/integration/storage/test_large_znodes.py",
         "tests/integration/cli/test_export_format.py",
     ],
     "click": [

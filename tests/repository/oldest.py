@@ -141,7 +141,7 @@ def environments(pyproject: Mapping[str, Any]) -> dict[str, Environment]:
         "core": Environment(
             versions=core,
             tests=_tests_of(core, CORE_TESTS),
-            tools=["freezegun", "httpx2", "kazoo", "opentelemetry-sdk", "prometheus-client"],
+            tools=["freezegun", "httpx2", "kazoo", "opentelemetry-sdk", "prometheus-client", "sphinx"],
         ),
         # The test client of the oldest Starlette needs an httpx before 0.28, and leaves streams open. Old
         # frameworks use deprecated functions.

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.errors import ErrorCode
-from coord.replica.clients.request_limits import HIGH_LETTER
+from coord.replica.clients.request_limits import may_have_high_letter
 from coord.state.machine import Machine
 from coord.wire.log_entry import Batch
 from coord.wire.paths import is_valid_name
@@ -85,6 +85,10 @@ def test_an_entry_of_an_older_release_keeps_its_result() -> None:
 
 
 @pytest.mark.slow
-def test_every_letter_above_ffff_begins_with_the_same_byte() -> None:
+def test_every_letter_above_ffff_causes_an_inspection() -> None:
     letters = filter(str.isalnum, map(chr, range(0x10000, sys.maxunicode + 1)))
-    assert {letter.encode()[:1] for letter in letters} == {HIGH_LETTER}
+    assert all(may_have_high_letter(letter.encode()) for letter in letters)
+
+
+def test_ordinary_binary_data_causes_no_inspection() -> None:
+    assert not may_have_high_letter(creates("a", "b", data=bytes(range(256))))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -54,13 +55,11 @@ def refusal(member: Config, root: Path) -> str:
 
 
 def run_advice(message: str, index: int = 0) -> None:
-    commands = [part for part in message.split("`") if part.startswith("rm ")]
-    words = shlex.split(commands[index])
-    for path in [Path(word) for word in words[1:] if word != "-d"]:
-        if "-d" in words and path.is_dir():
-            path.rmdir()
-        else:
-            path.unlink()
+    commands = [part for part in message.split("`") if part.startswith("rm")]
+    for command in commands[index].split(" && "):
+        program, path = shlex.split(command)
+        remove = {"rm": Path.unlink, "rmdir": Path.rmdir}[program]
+        remove(Path(path))
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -159,6 +158,13 @@ def test_the_advice_for_an_empty_log_works(
 def test_a_leftover_is_not_offered_as_the_log(two_disks: Config, tmp_path: Path) -> None:
     (tmp_path / "logs").rename(tmp_path / "unmounted")
     assert "found none of its files" in refusal(two_disks, tmp_path)
+
+
+def test_a_leftover_that_cannot_be_listed_does_not_stop_a_start(two_disks: Config) -> None:
+    leftover = two_disks.data_dir / "coord/log"
+    shutil.rmtree(leftover, ignore_errors=True)
+    leftover.touch()
+    assert not is_recovering(two_disks)
 
 
 def test_an_empty_log_can_be_moved_back(two_disks: Config, tmp_path: Path) -> None:

@@ -57,9 +57,12 @@ def refusal(member: Config, root: Path) -> str:
 def run_advice(message: str, index: int = 0) -> None:
     commands = [part for part in message.split("`") if part.startswith("rm")]
     for command in commands[index].split(" && "):
-        program, path = shlex.split(command)
-        remove = {"rm": Path.unlink, "rmdir": Path.rmdir}[program]
-        remove(Path(path))
+        _, *options, name = shlex.split(command)
+        path = Path(name)
+        if options == ["-d"] and path.is_dir():
+            path.rmdir()
+        else:
+            path.unlink()
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import cProfile
+import errno
 import gc
 import logging
 import os
@@ -128,12 +129,19 @@ async def test_a_failed_snapshot_does_not_stop_the_server(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     tokens = await run_jobs(tmp_path, SEGMENTS)
-    obstacle = tmp_path / "coord/snapshots"
-    obstacle.symlink_to(tmp_path / "missing")
-    async with a_server(tmp_path) as server:
-        await until(lambda: "the snapshot failed" in caplog.text)
-        tokens.append(await run_job(server))
-    obstacle.unlink()
+    real_open = os.open
+
+    def open_on_full_disk(path, *arguments, **options) -> int:
+        if Path(path).name.startswith("snapshot."):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return real_open(path, *arguments, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "open", open_on_full_disk)
+        async with a_server(tmp_path) as server:
+            await until(lambda: "the snapshot failed" in caplog.text)
+            tokens.append(await run_job(server))
+    assert not snapshots_in(tmp_path)
     assert await finished_jobs(tmp_path) == tokens
     assert snapshots_in(tmp_path)
 

@@ -6,6 +6,7 @@ ZooKeeper's own clients are tested only nightly, because each start of Java take
 from __future__ import annotations
 
 import subprocess
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -77,6 +78,33 @@ def test_kazoo_is_identified_by_its_certificate(secure: Secure) -> None:
         for user in (ann, bob):
             user.stop()
             user.close()
+
+
+@pytest.mark.slow
+def test_kazoo_does_not_wait_for_its_next_ping(secure: Secure) -> None:
+    """kazoo leaves the rest of a TLS record unread until more data arrives, which raises no error."""
+    timeout = 40
+    files = {"certfile": str(secure.client), "keyfile": str(secure.client), "ca": str(secure.authority.file)}
+    zk = KazooClient(secure.hosts, timeout=timeout, use_ssl=True, **files)
+
+    def write_a_watched_znode() -> None:
+        zk.get("/watched", watch=lambda event: None)
+        zk.set("/watched", b"new")
+
+    def pipeline_writes() -> None:
+        for result in [zk.set_async("/watched", b"newer") for _ in range(50)]:
+            result.get(timeout=WAIT_SECONDS)
+
+    zk.start(timeout=WAIT_SECONDS)
+    try:
+        zk.create("/watched")
+        for step in (write_a_watched_znode, pipeline_writes) * 3:
+            began = time.monotonic()
+            step()
+            assert time.monotonic() - began < timeout / 10, f"{step.__name__} has stalled"
+    finally:
+        zk.stop()
+        zk.close()
 
 
 # -- Java -------------------------------------------------------------------------------------------------

@@ -72,13 +72,6 @@ class TlsLayer:
         while (encrypted := self._tls.write(data)) < len(data):
             data = memoryview(data)[encrypted:]
 
-    def encrypt(self, data: bytes) -> bytes:
-        """`send` the data, and return all output."""
-        encrypted = self._tls.write(data)
-        if encrypted < len(data):
-            self.send(memoryview(data)[encrypted:])
-        return self._outgoing.read()
-
     def take_output(self) -> bytes:
         """Return the encrypted bytes to be sent."""
         return self._outgoing.read()

@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import resource
 import socket
+import ssl
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from struct import Struct
 
 import pytest
@@ -16,9 +18,13 @@ from hypothesis import strategies as st
 from coord.cli.bench.engine import FIRST_XID, PING_NS, Engine
 from coord.cli.bench.stats import LOST, OUT_OF_ORDER, UNANSWERED
 from coord.cli.bench.workload import Plan, Workload, workload_of
+from coord.security.tls_context import create_client_context, create_server_context
+from coord.security.tls_settings import ClientAuth, TlsSettings
+from coord.server.network.tls_layer import TlsLayer
 from coord.wire.frames import FrameBuffer
 from coord.wire.records import Op, Xid
-from tests.support.waiting import wait_until
+from tests.support.certificates import Authority
+from tests.support.waiting import WAIT_SECONDS, wait_until
 
 _REPLY = Struct(">iiqi")
 
@@ -305,3 +311,55 @@ def test_at_a_low_rate_it_sleeps_until_the_next_one() -> None:
 
         run_until_idle(engine, step)
         assert heard == 3
+
+
+# -- TLS --------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def engaged_with_tls(directory: Path, outstanding: int) -> Iterator[tuple[Engine, socket.socket, TlsLayer]]:
+    """Yield an engine with one connection, and the server's socket and TLS layer."""
+    authority = Authority(directory)
+    settings = authority.server_settings(client_auth=ClientAuth.NONE)
+    server = TlsLayer(create_server_context(settings), server_side=True)
+    context = create_client_context(TlsSettings.from_files(ca=authority.file))
+    plain, its = socket.socketpair()
+    plain.setblocking(False)
+    its.settimeout(WAIT_SECONDS)
+    mine = context.wrap_socket(plain, server_hostname="localhost", do_handshake_on_connect=False)
+    with Engine(outstanding) as engine, its:
+        engine.add(mine, "server")
+        while not server.established:
+            with suppress(ssl.SSLWantReadError):
+                mine.do_handshake()
+            server.receive(its.recv(1 << 16))
+            its.sendall(server.take_output())
+        yield engine, its, server
+
+
+@pytest.mark.parametrize(("outstanding", "size"), [(1, 0), (20, 0), (1, 50_000)])
+def test_all_tls_records_that_have_arrived_are_read_at_once(
+    tmp_path: Path, outstanding: int, size: int
+) -> None:
+    with engaged_with_tls(tmp_path, outstanding) as (engine, sock, server):
+        engine.start(workload())
+        for number in range(outstanding):
+            server.send(reply(FIRST_XID + number, body=bytes(size)))
+        sock.sendall(server.take_output())
+        engine.run(0)
+        assert engine.tally.done == outstanding
+        assert len(engine.connections[0].in_flight) == 1, "the next requests leave together"
+
+
+def test_the_replies_before_the_end_of_a_tls_connection_count(tmp_path: Path) -> None:
+    with engaged_with_tls(tmp_path, 3) as (engine, sock, server):
+        engine.start(workload(), limit=3)
+        server.receive(sock.recv(1 << 16))
+        server.send(reply(FIRST_XID))
+        server.send(reply(FIRST_XID + 1))
+        server.send_close_notify()
+        sock.sendall(server.take_output())
+        sock.close()
+        run_until_idle(engine, lambda: engine.run(0.001))
+        assert engine.tally.stats[0].latencies.count == 2
+        assert engine.lost == {"server": 1}

@@ -176,7 +176,23 @@ def ensemble_summary(statuses: Iterable[ServerStatus]) -> str:
 
 
 def split_ensemble_warning(servers: Mapping[str, ServerStatus]) -> str:
-    """Return a warning if the servers belong to different ensembles, and "" otherwise."""
+    """Return a warning if the servers do not all belong to one ensemble, and "" otherwise."""
+    return " ".join(filter(None, [_standalone_warning(servers), _different_ids_warning(servers)]))
+
+
+def _standalone_warning(servers: Mapping[str, ServerStatus]) -> str:
+    standalone = [name for name, status in servers.items() if status.mode == "standalone"]
+    responding = [name for name, status in servers.items() if status.mode != UNREACHABLE]
+    if not standalone or len(responding) < 2:
+        return ""
+    predicate = "is a standalone server" if len(standalone) == 1 else "are standalone servers"
+    return (
+        f"WARNING: {', '.join(standalone)} {predicate}. A standalone server shares no data or locks with "
+        "other servers. To form an ensemble, list all members in each zoo.cfg."
+    )
+
+
+def _different_ids_warning(servers: Mapping[str, ServerStatus]) -> str:
     ids: dict[str, list[str]] = {}
     for name, status in servers.items():
         if status.ensemble:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
+import pytest
+
 from coord.tools.server_table import (
     COLUMNS,
     SORT_KEYS,
@@ -86,6 +88,31 @@ def test_two_ensembles_are_pointed_out() -> None:
         "WARNING: these servers form 2 separate ensembles, each with its own data: "
         "aa has a:1, c:1; bb has b:1"
     )
+
+
+@pytest.mark.parametrize(
+    ("modes", "subject"),
+    [
+        (["standalone", "standalone", "silent"], "a:1, b:1 are standalone servers"),
+        (["leader", "follower", "standalone"], "c:1 is a standalone server"),
+    ],
+)
+def test_standalone_servers_among_others_are_pointed_out(modes: list[str], subject: str) -> None:
+    statuses = dict(zip(("a:1", "b:1", "c:1"), map(ServerStatus, modes), strict=True))
+    assert split_ensemble_warning(statuses).startswith(f"WARNING: {subject}.")
+
+
+def test_the_only_server_that_responds_may_be_standalone() -> None:
+    assert split_ensemble_warning({"a:1": ServerStatus("standalone")}) == ""
+    assert split_ensemble_warning({"a:1": ServerStatus("standalone"), "b:1": ServerStatus("silent")}) == ""
+
+
+def test_separate_ensembles_and_a_standalone_server_are_both_pointed_out() -> None:
+    one = ServerStatus("leader", ensemble="aa")
+    other = ServerStatus("leader", ensemble="bb")
+    warning = split_ensemble_warning({"a:1": one, "b:1": other, "c:1": ServerStatus("standalone")})
+    assert "2 separate ensembles" in warning
+    assert "c:1 is a standalone server" in warning
 
 
 def test_sorting_puts_those_without_a_value_last() -> None:

@@ -25,6 +25,12 @@ def constant(value: int) -> str:
 
 
 UP = {f"up{MEMBER}": constant(1)}
+LEADER = UP | {f"leader_uptime{MEMBER}": constant(1)}
+SECOND_LEADER = f"leader_uptime{MEMBER}".replace("10.0.0.1", "10.0.0.2")
+SLOW_REQUESTS = {
+    f"request_duration_seconds_sum{MEMBER}": "0+30x120",
+    f"request_duration_seconds_count{MEMBER}": "0+100x120",
+}
 
 
 @pytest.mark.parametrize(
@@ -36,6 +42,9 @@ UP = {f"up{MEMBER}": constant(1)}
             UP | {f"time_without_leader{MEMBER}": constant(1)},
             [("the ensemble has no leader", "critical"), ("a member has no leader", "warning")],
         ),
+        (LEADER | {SECOND_LEADER: constant(1)}, [("the servers do not form one ensemble", "critical")]),
+        (LEADER | {SECOND_LEADER.replace("team/coord", "team/shop-coord"): constant(1)}, []),
+        (UP | SLOW_REQUESTS, [("avg latency is too high", "warning")]),
         (UP | {SCHEDULED: constant(DAY), SUCCEEDED: constant(DAY + 9), SUSPENDED: constant(0)}, []),
         (UP | {SCHEDULED: f"{DAY}+60x120", SUCCEEDED: f"{DAY - 50}+60x120"}, []),
         (UP | {SCHEDULED: constant(2 * DAY), SUCCEEDED: f"{DAY}+0x55 {2 * DAY + 3300}+0x65"}, []),
@@ -48,6 +57,9 @@ UP = {f"up{MEMBER}": constant(1)}
         "healthy",
         "no pods",
         "no leader",
+        "two leaders",
+        "the leader of another release",
+        "slow requests",
         "daily backups",
         "a backup each minute",
         "a slow backup",

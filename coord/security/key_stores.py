@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from coord.errors import ConfigError, how_to_install
 from coord.internal.patterns import repeated
 from coord.internal.text_files import SAVE_AS_UTF_8, decode_text, is_utf_16
+from coord.internal.unreadable_files import describe_unreadable
 from coord.internal.whole_files import read_whole
 from coord.limits import CONFIG_FILE_BYTES_MAX
 from coord.security.certificates import (
@@ -161,7 +162,7 @@ def _read(file: Path) -> bytes:
     try:
         return read_whole(file, CONFIG_FILE_BYTES_MAX)
     except OSError as error:
-        raise ConfigError(f"{file}: cannot be read: {error.strerror}") from None
+        raise ConfigError(describe_unreadable(file, error)) from None
 
 
 @contextmanager

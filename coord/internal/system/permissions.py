@@ -10,6 +10,7 @@ else:
 __all__ = [
     "DIRECTORY_MODE",
     "FILE_MODE",
+    "describe_denied_read",
     "describe_wrong_owner",
     "inherit_owner",
     "is_protected",

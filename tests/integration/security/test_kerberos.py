@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from coord.security.kerberos_client import KerberosClient
 from coord.security.sasl_settings import KerberosSettings, SaslFailed
 from tests.support.kerberos_realm import BOB, SERVER, kerberos_realm
 from tests.support.tools import require_module
+from tests.unit.storage.other_user import SERVICE, only_root
 
 pytestmark = pytest.mark.kerberos
 
@@ -89,6 +91,22 @@ def test_a_keytab_without_the_key(realm: Path) -> None:
         KerberosAcceptor(KerberosSettings(principal=SERVER, keytab=realm / "bob"))
     with pytest.raises(ConfigError, match="missing: no key for "):
         KerberosAcceptor(KerberosSettings(principal=SERVER, keytab=realm / "missing"))
+
+
+@only_root
+def test_a_keytab_of_another_user_is_reported_with_its_owner(realm: Path, monkeypatch) -> None:
+    monkeypatch.setenv("KRB5_CLIENT_KTNAME", str(realm / "bob"))
+    monkeypatch.setenv("KRB5CCNAME", "MEMORY:without-tickets")
+    settings = KerberosSettings(principal=SERVER, keytab=realm / "server")
+    KerberosAcceptor(settings)
+    os.seteuid(SERVICE)
+    try:
+        with pytest.raises(ConfigError, match=r"server: cannot be read: .* belongs to root"):
+            KerberosAcceptor(settings)
+        with pytest.raises(SaslFailed, match=r"bob: cannot be read: .* belongs to root"):
+            KerberosClient("localhost", SERVER)
+    finally:
+        os.seteuid(0)
 
 
 def test_a_refused_ticket_fails_the_exchange_at_once(realm: Path) -> None:

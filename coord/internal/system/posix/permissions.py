@@ -117,6 +117,35 @@ def describe_wrong_owner(path: Path) -> str:
     return f"{message}: {shlex.join(['chown', '-R', f'{_name_of(current)}:', str(directory)])}"
 
 
+def describe_denied_read(path: Path) -> str:
+    """Explain whose file or directory keeps this process from reading `path`, and how to fix that. Unlike a
+    data directory, the file's directory may be shared, so the advice is never to change its owner."""
+    target = Path(os.path.realpath(path))
+    obstacle = next(
+        (candidate for candidate in (target, *target.parents) if os.path.exists(candidate)), target
+    )
+    try:
+        status = obstacle.stat()
+    except OSError:
+        return ""
+    user = _name_of(os.geteuid())
+    owner = _name_of(status.st_uid)
+    facts = f"belongs to {owner} and has mode {stat.S_IMODE(status.st_mode):03o}"
+    if obstacle != target:
+        return (
+            f"the directory {obstacle} {facts}, and this process runs as {user}: let {user} enter that "
+            "directory, or move the file to another one"
+        )
+    subject = "the file" if target == path.absolute() else target
+    facts = f"{subject} {facts}, and this process runs as {user}"
+    if owner != user and not status.st_mode & stat.S_IROTH:
+        command = shlex.join(["chown", user, str(target)])
+        return f"{facts}: if that is the intended user, run `{command}`"
+    if owner == user and not status.st_mode & stat.S_IRUSR:
+        return f"{facts}: run `{shlex.join(['chmod', 'u+r', str(target)])}`"
+    return f"{facts}: check the file's group and ACL, and the policy of SELinux or AppArmor"
+
+
 def user_name() -> str:
     """Return the name of the user who runs this process."""
     try:

@@ -56,6 +56,11 @@ def describe_wrong_owner(path: Path) -> str:
     return ""
 
 
+def describe_denied_read(path: Path) -> str:
+    """Return "", because the owner does not determine who has access."""
+    return ""
+
+
 def user_name() -> str:
     try:
         return getpass.getuser()

@@ -11,6 +11,7 @@ import trio
 
 import coord
 from coord import ACL, Client, Id, Perms
+from coord.recipes import Barrier, Lock
 from tests.unit.client.live_server import LiveServer
 
 # -- create ---------------------------------------------------------------------------------------------
@@ -448,6 +449,21 @@ async def test_make_parents_makes_the_chroot(zk: Client, server: LiveServer) -> 
     async with coord.connect(server.connect_string + "/x/y") as app:
         await app.create("/a/b", make_parents=True)
     assert await zk.exists("/x/y/a/b")
+
+
+@pytest.mark.parametrize("chroot", ["/order", "/teams/order"])
+async def test_a_chroot_that_cannot_be_created_is_named(zk: Client, server: LiveServer, chroot: str) -> None:
+    read_only = [ACL(Perms.READ, Id("world", "anyone"))]
+    await zk.create("/orders", acl=read_only)
+    await zk.set_acl("/", read_only)
+    async with coord.connect(server.connect_string + chroot) as app:
+        for action in app.ensure_chroot, Lock(app, "/jobs/a").__aenter__, Barrier(app, "/a").close:
+            with pytest.raises(coord.NoAuth, match=f"the chroot {app.chroot} does not exist"):
+                await action()
+    async with coord.connect(server.connect_string + "/orders") as app:
+        await app.ensure_chroot()
+        with pytest.raises(coord.NoAuth, match="ensure_path /a: permission denied"):
+            await app.ensure_path("/a")
 
 
 # -- size and number ------------------------------------------------------------------------------------

@@ -1,7 +1,8 @@
 """The TLS settings of the running command, and functions that open connections with them.
 
 `using_tls` stores the settings in a context variable, so that they apply to all of the command's connections:
-sessions, four-letter words and the sockets of `coord bench`.
+sessions, four-letter words and the sockets of `coord bench`. The sessions then also find out whether TLS is
+the reason why a server closes their connections.
 """
 
 from __future__ import annotations
@@ -17,9 +18,16 @@ from typing import Final
 
 import trio
 
+from coord.client.connection.diagnosis import current_diagnosis
 from coord.client.connection.hosts import LOCAL_PORT, Address, Host, OpenStream
 from coord.client.connection.hosts import open_stream as open_plain_stream
+from coord.errors import ConfigError
 from coord.security.tls_settings import TlsSettings
+
+DIAGNOSIS_SECONDS: Final = 2.0
+NEEDS_TLS: Final = "it needs TLS"
+MAY_REFUSE_CERTIFICATE: Final = "it may have refused the client's certificate (see its log)"
+"""A server sends no alert if the certificate is trusted, but is not valid for the client's address."""
 
 _TLS_RECORD_TYPES: Final = (b"\x15", b"\x16")
 """The first byte of a TLS alert record and of a TLS handshake record."""
@@ -31,9 +39,11 @@ _current: ContextVar[TlsSettings | None] = ContextVar("tls", default=None)
 def using_tls(settings: TlsSettings | None) -> Iterator[None]:
     """Use these settings for the connections that are opened in the block."""
     token = _current.set(settings)
+    diagnosis_token = current_diagnosis.set(diagnose_closure)
     try:
         yield
     finally:
+        current_diagnosis.reset(diagnosis_token)
         _current.reset(token)
 
 
@@ -43,28 +53,65 @@ def current_tls() -> TlsSettings | None:
 
 async def open_stream(host: Host) -> trio.abc.Stream:
     """Open a connection to the host, with TLS if the command uses it. Raises `OSError`."""
-    address = Address(host, host.name)
+    return await _open(Address(host, host.name))
+
+
+async def _open(address: Address) -> trio.abc.Stream:
     settings = current_tls()
     if settings is None:
         return await open_plain_stream(address)
     return await _opener(settings)(address)
 
 
-async def needs_tls(host: Host) -> bool:
-    """Whether the host answers a TLS ClientHello. That would explain why it closed a plaintext connection."""
+async def diagnose_closure(address: Address) -> str:
+    """Return how TLS explains that a server has closed a new session's connection, or "" if it does not.
+
+    A server that answers `srvr` has another reason, such as a missing quorum. It may still answer a
+    ClientHello, because a port can accept both TLS and plaintext.
+    """
+    if address.host.port == LOCAL_PORT:
+        return ""
+    with trio.move_on_after(DIAGNOSIS_SECONDS), suppress(OSError, ConfigError):
+        async with await _open(address) as stream:
+            answer = await _first_byte(stream, b"srvr\n")  # A TLS server may wait for a header of five bytes.
+        if answer and answer not in _TLS_RECORD_TYPES:
+            return ""
+        if current_tls() is not None:
+            return MAY_REFUSE_CERTIFICATE
+        if await _answers_client_hello(address):
+            return f"{NEEDS_TLS} (pass --tls or --tls-ca, and --tls-cert if it requires a certificate)"
+    return ""
+
+
+async def explain_unanswered_word(host: Host) -> str:
+    """Return why a server has closed the connection, without a TLS alert, instead of answering a word."""
+    closed = "it closed the connection"
+    if host.port == LOCAL_PORT:
+        return closed
     if current_tls() is not None:
-        return False
-    context = ssl.create_default_context()
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # only a ClientHello is sent
+        return f"{closed}; {MAY_REFUSE_CERTIFICATE}"
+    return NEEDS_TLS if await _answers_client_hello(Address(host, host.name)) else closed
+
+
+async def _answers_client_hello(address: Address) -> bool:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False  # only a ClientHello is sent
     incoming = ssl.MemoryBIO()
     outgoing = ssl.MemoryBIO()
     with suppress(ssl.SSLWantReadError):
         context.wrap_bio(incoming, outgoing).do_handshake()
-    with suppress(OSError, trio.BrokenResourceError):
-        async with await open_plain_stream(Address(host, host.name)) as stream:
-            await stream.send_all(outgoing.read())
-            return (await stream.receive_some(1)) in _TLS_RECORD_TYPES
+    with suppress(OSError):
+        async with await open_plain_stream(address) as stream:
+            return await _first_byte(stream, outgoing.read()) in _TLS_RECORD_TYPES
     return False
+
+
+async def _first_byte(stream: trio.abc.Stream, request: bytes) -> bytes:
+    """Send `request`, and return the first byte of the response, or b"" if the connection ends first."""
+    with suppress(trio.BrokenResourceError):
+        await stream.send_all(request)
+        return bytes(await stream.receive_some(1))
+    return b""
 
 
 def wrap_in_tls(sock: socket.socket, host: Host) -> socket.socket:

@@ -13,8 +13,9 @@ from coord.tools.results import Note, long_json
 from coord.wire.records import QuickDataclass
 
 _NO_AUTH: Final = (
-    "only the super user may do this, unless the ACL of /zookeeper/config allows others: put --auth "
-    "digest:super:PASSWORD before the command's name. If there is no super user, "
+    "only the super user may do this, unless the ACL of /zookeeper/config allows others: pass its "
+    "certificate with --tls-cert, or put --auth digest:super:PASSWORD before the command's name. If there is "
+    "no super user, "
 )
 _SUPER_DIGEST: Final = "DigestAuthenticationProvider.superDigest"
 _NEXT_STEPS: Final = (

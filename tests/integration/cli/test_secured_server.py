@@ -179,6 +179,11 @@ def test_tls_is_not_blamed_for_another_cause(run_until, tls_lines, tmp_path, cau
         "ls /",
         "get /a",
         "tree /",
+        "locks /",
+        "leader /a",
+        "unlock /a",
+        "queue /a",
+        "topics describe",
         "multi 'create /a'",
         "lock /a/b -- true",
         "elect /a -- true",
@@ -195,7 +200,7 @@ def test_a_missing_chroot_under_a_locked_root_is_named(run, ok, server, line):
 
 def test_an_existing_chroot_is_not_blamed(refused, ok, server):
     ok("create /orders '' world:anyone:r")
-    for line in "get /a", "create /a/b", "create -p /a/b":
+    for line in "get /a", "create /a/b", "create -p /a/b", "unlock /a":
         assert "chroot" not in refused(f"--server {server}/orders {line}")[1]
 
 

@@ -67,6 +67,16 @@ class MemberAddresses:
         all_hosts = {line.host for members in self._own_lists() for line in members.values()}
         return {line.host for line in self.listed(member)} or all_hosts & {claimed}
 
+    def replacement_advice(self, member: int) -> str:
+        """Return how to make `hosts_of` accept a new machine with this id, or "" if that needs no step. A new
+        joined member gets a new id."""
+        if self._config.joins or not self.listed(member):
+            return ""
+        condition = f"if a new machine has id {member}"
+        if member in self._deployment.recorded().members:
+            return f"{condition}, run `coord reconfig --add` with its server line"
+        return f"{condition}, change server.{member} in zoo.cfg on all members and do a rolling restart"
+
     def known_ids(self) -> set[int]:
         return {key for members in (*self._own_lists(), *self._lists_of_others()) for key in members}
 

@@ -145,7 +145,13 @@ class MemberTls:
         return "the peer does not use TLS, which sslQuorum requires"
 
     async def check_host(
-        self, stream: trio.abc.Stream, address: str, hosts: Collection[str], *, claimed: str = ""
+        self,
+        stream: trio.abc.Stream,
+        address: str,
+        hosts: Collection[str],
+        *,
+        claimed: str = "",
+        advice: str = "",
     ) -> None:
         """Raise `PeerRejected` if hostname verification is on, unless the peer's certificate is valid for one
         of `hosts` (the member's hosts in the known configurations), or for the peer's IP `address` if one of
@@ -153,7 +159,7 @@ class MemberTls:
 
         `claimed` is the host that the peer advertises. It is used only if `hosts` is empty, and only if the
         connection comes from that host. Without these restrictions, a peer could claim the name in any
-        trusted certificate, including a client's.
+        trusted certificate, including a client's. `advice` is appended to the reason for a rejection.
         """
         settings = self._settings
         if not isinstance(stream, TlsStream) or settings is None or stream.layer.certificate is None:
@@ -166,13 +172,14 @@ class MemberTls:
         possible = sorted(hosts or {claimed or address})  # the hosts that the peer may be
         wanted = " or ".join(possible)
         if not matches_host(certificate, address, possible):
-            raise PeerRejected(
+            reason = (
                 f"the peer's certificate is not valid for {wanted} (ssl.quorum.clientHostnameVerification)"
             )
-        if not await self._resolves_to(possible, address):
-            raise PeerRejected(
-                f"the peer connects from {address}, but {wanted} does not resolve to that address"
-            )
+        elif not await self._resolves_to(possible, address):
+            reason = f"the peer connects from {address}, but {wanted} does not resolve to that address"
+        else:
+            return
+        raise PeerRejected(f"{reason}; {advice}" if advice else reason)
 
     async def _resolves_to(self, hosts: Collection[str], address: str) -> bool:
         """Whether one of the hosts has the address. If a lookup fails, the host's last result counts."""

@@ -10,8 +10,7 @@ from __future__ import annotations
 import re
 import shutil
 import signal
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -19,11 +18,11 @@ import pytest
 from coord.storage.metadata_files import load_epochs, save_epochs
 from tests.interop.curator.bystander import bystander
 from tests.interop.curator.driver import missing_curator
-from tests.repository.docs.documents import ROOT, Block, Command, blocks, commands, pattern_of
+from tests.repository.docs.documents import Block, Command, blocks, commands, pattern_of
 from tests.repository.docs.runbook_machines import DEPLOYMENTS, SUPERUSER, Machine, Site
+from tests.repository.docs.runbook_steps import REPEATABLE, TEXT, steps_of
 from tests.support.waiting import wait_until
 
-TEXT = (ROOT / "docs" / "howto" / "recovery.md").read_text(encoding="utf-8")
 PRODUCTION = ("zk1", "zk2", "zk3")
 STAGING = ("staging1", "staging2", "staging3")
 LOST_MEMBER = "A lost member"
@@ -36,33 +35,6 @@ ADD_SUPERUSER_LINE = (
 RECONFIG = "coord --server zk1 --auth digest:super:PASSWORD reconfig"
 AHEAD_OF_THE_CLOCK = 1 << 62
 """A token that a restore grants in 2043."""
-REPEATABLE = re.compile(r"coord --server .* (members$|config$|reconfig |get |set )|journalctl ")
-"""Commands that an operator repeats until they show the expected result."""
-
-
-@dataclass(frozen=True)
-class Step:
-    number: int
-    text: str
-    block: Block
-
-    def applies_to(self, kind: str) -> bool:
-        marker = re.match(r"\*\*(Static|Joined)\.\*\*", self.text)
-        return marker is None or marker[1].lower() == kind
-
-    @property
-    def machines(self) -> list[str]:
-        """A step that names no machine can run anywhere."""
-        named = re.search(r"\b[Oo]n ((?:`zk\d`(?:, | and )?)+)", self.text)
-        return re.findall(r"zk\d", named[1]) if named else ["zk1"]
-
-
-def steps_of(section: str) -> Iterator[Step]:
-    for block in blocks(TEXT):
-        if block.title == section:
-            before = "\n".join(TEXT.splitlines()[: block.line - 1])
-            *_, start = re.finditer(r"^(\d+)\. ", before, re.MULTILINE)
-            yield Step(int(start[1]), " ".join(before[start.end() :].split()), block)
 
 
 class Drill:

@@ -36,7 +36,6 @@ def mount_zoo_cfg(home, lines: str):
         SEVERAL,
         {"ZOOKEEPER_SERVERS": "zk1:2888:3888,zk2:2888:3888"},
         {"ZOOKEEPER_SERVERS": "server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181"},
-        {"ZOOKEEPER_SERVERS": "zk1:2181,zk2:2181"},
         {**SEVERAL, "ZOO_SERVERS": "server.1=zk1:2888:3888"},
     ],
 )
@@ -54,6 +53,7 @@ def test_a_container_with_several_listed_members_does_not_start_alone(home, file
         {"ZOOKEEPER_SERVERS": "zk1:2888:3888;"},
         {"ZOOKEEPER_SERVERS": "zk1:2888:3888;2181"},
         {"ZOOKEEPER_SERVERS": "zk1:2888:3888;0.0.0.0:2181"},
+        {"ZOOKEEPER_SERVERS": "zk1:2181,zk2:2181"},  # This is a connection string for clients.
         {**SEVERAL, **MEMBERS},
         {**SEVERAL, "ZOO_CFG_EXTRA": TWO, "ZOO_MY_ID": "1"},
     ],
@@ -94,3 +94,11 @@ def test_settings_that_a_mounted_file_lacks_are_still_reported(home, files, capl
     caplog.clear()
     in_container(home, files, {"ZOO_CFG_EXTRA": "zookeeper.sessionRequireClientSASLAuth=true"})
     assert "ZOO_CFG_EXTRA: -Dzookeeper.sessionRequireClientSASLAuth" in caplog.text
+
+
+def test_a_setting_with_another_value_in_a_mounted_file_is_still_reported(home, files, caplog) -> None:
+    stores = f"ssl.keyStore.location={files['CERT']} ssl.trustStore.location={files['CA']}"
+    mount_zoo_cfg(home, f"secureClientPort=2281 {stores}")
+    config, error = in_container(home, files, {"ZOO_CFG_EXTRA": "ssl.trustStore.location=zookeeper.pem"})
+    assert config, error
+    assert "ZOO_CFG_EXTRA: -Dssl.trustStore.location" in caplog.text

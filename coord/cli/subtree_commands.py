@@ -281,7 +281,7 @@ async def tree(zk: Client, out: Output, path: str, *, depth: int | None = None) 
     if path not in nodes:
         raise NoNode(path=path, operation="tree")
     _compute_totals(nodes)
-    if (watches := await count_watches(zk.hosts)) is not None:
+    if (watches := await count_watches(zk.hosts, out)) is not None:
         for node in nodes.values():
             node.watches = watches.get(zk.chroot + node.path, 0)
     out(TreeResult(nodes[path], depth))

@@ -136,6 +136,18 @@ def test_version_notes_an_omitted_server_only_on_standard_error(run, server, sec
     assert json.loads(ran.err) == {"note": f"cannot query {secure}: it needs TLS"}
 
 
+def test_the_error_still_names_every_server_after_a_diagnosis(run_until, secure, closed_address):
+    _, output = run_until("it needs TLS", f"--server {closed_address},{secure} ls /")
+    assert f"{closed_address}: " in output
+
+
+def test_tree_notes_a_server_whose_watches_it_cannot_count(run, server, secure):
+    ran = run(f"--server {server},{secure} tree /")
+    assert ran.code == 0
+    assert f"cannot count the watches of {secure}: it needs TLS" in ran.err
+    assert run(f"--server {server} tree /").err == ""
+
+
 def test_bench_names_the_reason_for_its_own_connections(secure):
     host = Host(HOST, int(secure.rpartition(":")[2]))
     with Engine(1) as engine, pytest.raises(coord.ConnectionLost, match="it needs TLS"):

@@ -36,6 +36,7 @@ def mount_zoo_cfg(home, lines: str):
         SEVERAL,
         {"ZOOKEEPER_SERVERS": "zk1:2888:3888,zk2:2888:3888"},
         {"ZOOKEEPER_SERVERS": "server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181"},
+        {"ZOOKEEPER_SERVERS": "[fd00::1]:2888:3888;[fd00::2]:2888:3888"},
         {**SEVERAL, "ZOO_SERVERS": "server.1=zk1:2888:3888"},
     ],
 )
@@ -54,6 +55,7 @@ def test_a_container_with_several_listed_members_does_not_start_alone(home, file
         {"ZOOKEEPER_SERVERS": "zk1:2888:3888;2181"},
         {"ZOOKEEPER_SERVERS": "zk1:2888:3888;0.0.0.0:2181"},
         {"ZOOKEEPER_SERVERS": "zk1:2181,zk2:2181"},  # This is a connection string for clients.
+        {"ZOOKEEPER_SERVERS": "[fd00:10:244::1]:2181,[fd00:10:244::2]:2181"},
         {**SEVERAL, **MEMBERS},
         {**SEVERAL, "ZOO_CFG_EXTRA": TWO, "ZOO_MY_ID": "1"},
     ],

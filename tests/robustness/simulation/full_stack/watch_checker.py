@@ -7,7 +7,7 @@ broken:
 - A client never sees an older zxid after a newer one, across all its connections and sessions.
 - A watch's event arrives before any reply that reflects the change, even if the client was disconnected when
   the change happened. As in ZooKeeper, an exists watch misses a znode that was created and deleted during a
-  disconnection. The reply to a client's announcement reflects no change.
+  disconnection.
 - An event reports a real change with its zxid, and matches a watch. A one-shot watch fires once.
 - During one connection, a recursive watch reports every change below its znode, once and in order.
 """
@@ -19,7 +19,6 @@ from struct import Struct
 from typing import Final
 
 from coord.client.protocol.watch_table import WatchKind
-from coord.errors import ErrorCode
 from coord.wire.records import REPLY_HEADER_BYTES, EventType, WatcherEvent, Xid
 from tests.robustness.simulation.consensus_checker import require
 from tests.robustness.simulation.full_stack.state_checker import Change, StateChecker
@@ -43,7 +42,6 @@ class WatchChecker:
         self._armed: dict[tuple[str, bool], tuple[int, set[WatchKind]]] = {}
         """Maps (path, is a child watch) to the zxid at which it was set, and the client's kinds of watch."""
         self._catching_up = False
-        self._awaits_first_reply = False
         self._double_events: set[str] = set()
         """Paths that were deleted during a disconnection and had both kinds of watch, so two events arrive.
         """
@@ -56,7 +54,6 @@ class WatchChecker:
 
     def attached(self) -> None:
         self._catching_up = bool(self._armed or self._recursive)
-        self._awaits_first_reply = True
         self._position = None
         self._received.clear()
         self._double_events.clear()
@@ -81,12 +78,12 @@ class WatchChecker:
 
     def frame(self, frame: bytes) -> None:
         """Check a frame before the client core receives it. The handshake's reply is not passed here."""
-        xid, zxid, error = _HEADER.unpack_from(frame)
+        xid, zxid, _ = _HEADER.unpack_from(frame)
         if xid == Xid.NOTIFICATION:
             record = WatcherEvent.from_bytes(frame, REPLY_HEADER_BYTES)
             self._event(zxid, EventType(record.type), record.path)
         elif xid != Xid.AUTH and zxid > 0:
-            self._reply(xid, zxid, error)
+            self._reply(xid, zxid)
 
     def _event(self, zxid: int, type_: EventType, path: str) -> None:
         keys = [(path, of_children) for of_children in _FIRES[type_] if (path, of_children) in self._armed]
@@ -113,16 +110,12 @@ class WatchChecker:
             passed = missed is not None and (self._catching_up or missed <= zxid)
             require(passed, "%d hears what is old: %s", self._client, change)
 
-    def _reply(self, xid: int, zxid: int, error: int) -> None:
+    def _reply(self, xid: int, zxid: int) -> None:
         require(
             zxid >= self.last_zxid,
             "%d sees %s after %s",
             *(self._client, format_zxid(zxid), format_zxid(self.last_zxid)),
         )
-        is_announcement = self._catching_up and self._awaits_first_reply and error == ErrorCode.NO_NODE
-        self._awaits_first_reply = False
-        if is_announcement:
-            return
         if xid == Xid.SET_WATCHES:
             self._rearmed(zxid)
         if zxid > self.last_zxid:

@@ -69,13 +69,13 @@ class MemberAddresses:
 
     def replacement_advice(self, member: int) -> str:
         """Return how to make `hosts_of` accept a new machine with this id, or "" if that needs no step. A new
-        joined member gets a new id."""
+        joined member gets a new id. The text is short, because the handshake truncates a long reason."""
         if self._config.joins or not self.listed(member):
             return ""
-        condition = f"if a new machine has id {member}"
+        advice = f"if a new machine has id {member}, run `coord reconfig --add`"
         if member in self._deployment.recorded().members:
-            return f"{condition}, run `coord reconfig --add` with its server line"
-        return f"{condition}, change server.{member} in zoo.cfg on all members and do a rolling restart"
+            return f"{advice} with its server line"
+        return f"{advice}; if that fails, change server.{member} in each zoo.cfg and restart the members"
 
     def known_ids(self) -> set[int]:
         return {key for members in (*self._own_lists(), *self._lists_of_others()) for key in members}

@@ -35,6 +35,7 @@ PAGE = (ROOT / "docs" / "howto" / "production.md").read_text(encoding="utf-8")
 SCRIPTS = {block.title: block.text for block in blocks(PAGE)}
 EXPORT = re.search(r"`(export COORD_TLS_CA=.*)`", TEXT)[1]
 ISSUE = "Issue the members' certificates"
+INSTALL = "Install the members"
 BACKUP = "Start the daily backup"
 RENEW = "Renew a certificate"
 NAMES = ["zk1", "zk2", "zk3"]
@@ -106,12 +107,15 @@ class Drill:
             self._run_section(title, name, name.removeprefix("zk"))
 
     def _run_section(self, title: str, name: str, member: str) -> None:
+        print(f"{name}: {title}\n{self.machines[name].run(self._script(title, name, member))}", flush=True)
+        self._followed.add(title)
+
+    def _script(self, title: str, name: str, member: str) -> str:
         script = re.sub(r"\Aname=zk1.*", f"name={name} id={member}", SCRIPTS[title])
         if "pip install" in script:
             reuse = "install -D $(which installed-coord) /opt/coord/bin/coord"
             script = replaced(script, r"python3 -m venv /opt/coord\n/opt/coord/bin/pip install .*", reuse)
-        print(f"{name}: {title}\n{self.machines[name].run(script)}", flush=True)
-        self._followed.add(title)
+        return script
 
     def set_up(self) -> None:
         for title in SCRIPTS:
@@ -121,7 +125,17 @@ class Drill:
     def add_machine(self, name: str, member: int) -> None:
         self.machines[name] = Machine(self._network, name)
         self.admin.run(replaced(SCRIPTS[ISSUE], "zk1 zk2 zk3", name))
-        self._run_section("Install the members", name, str(member))
+        self._install_after_mistakes(name, str(member))
+
+    def _install_after_mistakes(self, name: str, member: str) -> None:
+        """Paste the block with the wrong name, then with the right one, and then once more. An operator's
+        shell continues after an error, which must never give the superuser an empty password."""
+        machine = self.machines[name]
+        assert machine.attempt(f"set +e\n{self._script(INSTALL, 'zk1', '1')}").returncode != 0
+        self._run_section(INSTALL, name, member)
+        installed = machine.run("cat /etc/coord/zoo.cfg /etc/coord/backup.env")
+        assert machine.attempt(f"set +e\n{self._script(INSTALL, name, member)}").returncode != 0
+        assert machine.run("cat /etc/coord/zoo.cfg /etc/coord/backup.env") == installed
 
     def set_server_lines(self, names: list[str]) -> None:
         edits = "; ".join(f"s/^server.{n}=[^:]*/server.{n}={name}/" for n, name in enumerate(names, 1))
@@ -179,6 +193,7 @@ class Drill:
         assert Path(f"/proc/{self.zk1.server_pid}").stat().st_uid == int(self.zk1.run("id -u coord")) != 0
         assert "every user of this machine can read" not in self.zk1.journal()
         assert "permission denied" in self.zk1.attempt(f"{EXPORT}; coord create /intruder").stdout
+        assert "whitelist" in self.zk1.attempt(f"{EXPORT}; coord --server zk1,zk2,zk3 yield").stdout
         for options in ("", "--tls-ca /etc/coord/ca.pem"):
             assert self.zk1.attempt(f"coord {options} --timeout 1 ls /").returncode != 0
 
@@ -247,9 +262,7 @@ class Drill:
         self.add_machine("zk7", 3)
         self.set_server_lines(["zk1", "zk5", "zk7"])
         self._run_section("Start the ensemble", "zk7", "3")
-        wait_until(lambda: "change server.3 in zoo.cfg" in self.machines["zk7"].journal(), interval=0.5)
-        for name in ("zk5", "zk1"):
-            self.type("systemctl restart coord", on=name)
+        wait_until(lambda: "run `coord reconfig --add`" in self.machines["zk7"].journal(), interval=0.5)
         self.type(f"{reconfig} --add server.3=zk7:2888:3888")
         self.check_voters(["zk1", "zk5", "zk7"])
 

@@ -402,7 +402,7 @@ def run_coroutine(
         await until(lambda: cluster.calls, "the job starts")
         await then(scheduler)
         scheduler.shutdown()
-        await until(lambda: not scheduler.executor._thread.is_alive(), "the executor ends")
+        await until(lambda: not scheduler.executor._turns.thread.is_alive(), "the executor ends")
 
     asyncio.run(main())
 
@@ -476,7 +476,7 @@ def test_a_history_is_bounded_and_keeps_failures_and_unknown_fields() -> None:
 
 
 def attempts(scheduler) -> list:
-    return [run.attempt for run in list(scheduler.executor._runs) if run.attempt is not None]
+    return [run.attempt for run in scheduler.executor._turns.runs if run.attempt is not None]
 
 
 def lose_turn(cluster: Cluster, job: str) -> None:

@@ -103,7 +103,7 @@ def test_a_slow_listener_does_not_hold_up_the_executor(coord_server: ServerHandl
     process = Process(coord_server)
     was_running = []
     process.scheduler.add_listener(
-        lambda _: was_running.append(process.executor._thread.is_alive()), events.EVENT_JOB_MISSED
+        lambda _: was_running.append(process.executor._turns.thread.is_alive()), events.EVENT_JOB_MISSED
     )
     process.submit("mail")
     process.scheduler.shutdown(wait=False)

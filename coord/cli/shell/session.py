@@ -18,6 +18,7 @@ import trio
 import coord
 from coord import ACL, Client, CoordError, Events, NoWatcher, Resynced, SessionState, Watch
 from coord.cli.shell.readers import Severity
+from coord.client.connection.hosts import with_chroot
 from coord.client.environment import Credentials
 from coord.tools.results import EventResult, Message, Result
 from coord.tools.tls import current_tls
@@ -147,7 +148,7 @@ class ShellSession:
         # `generation` counts the client's sessions, so 0 means that it has never connected.
         connecting = session.generation == 0 and session.state.value is SessionState.SUSPENDED
         state = "CONNECTING" if connecting else session.state.value.name
-        server = f"{session.server}{client.chroot}" if session.server else self.servers
+        server = with_chroot(session.server, client.chroot) if session.server else self.servers
         return Status(state, server, session.id)
 
     # -- the client's task ------------------------------------------------------------------------------

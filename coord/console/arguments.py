@@ -86,12 +86,12 @@ def get_bool(fields: Mapping[str, Any], name: str) -> bool:
     return value
 
 
-def get_bytes(fields: Mapping[str, Any], name: str = "data") -> bytes:
+def get_bytes(fields: Mapping[str, Any]) -> bytes:
     """Return a znode's data, which is base64-encoded in the request."""
     try:
-        return base64.b64decode(get_str(fields, name, ""), validate=True)
+        return base64.b64decode(get_str(fields, "data", ""), validate=True)
     except binascii.Error:
-        raise invalid_argument(name, "base64") from None
+        raise invalid_argument("data", "base64") from None
 
 
 async def read_json_body(request: Request) -> dict[str, Any]:

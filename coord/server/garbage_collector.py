@@ -5,7 +5,7 @@ every client waits. But coord's state, requests and connections form no cycles (
 object is therefore scanned by one full collection, and then *frozen* (`gc.freeze`) so that others skip it.
 
 - Nothing is collected while the state is loaded, and the loaded objects are frozen at once.
-- A full collection scans only about `_FULL_OBJECTS` new objects, however large the state is.
+- A full collection scans only about 33,000 new objects, however large the state is.
 - Reference counting still frees frozen objects. Memory leaks only if a frozen cycle becomes unreachable. A
   whole server is such a cycle, so call `collect_everything` before starting another one in the same process.
 """
@@ -18,8 +18,7 @@ from contextlib import contextmanager
 from typing import Final
 
 _THRESHOLDS: Final = (1000, 10, 2)
-_FULL_OBJECTS: Final = 1000 * 11 * 3
-"""The net number of objects that are allocated between two full collections."""
+"""With these thresholds, a net 1000 * 11 * 3 objects are allocated between two full collections."""
 
 
 @contextmanager

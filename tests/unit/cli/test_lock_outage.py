@@ -55,6 +55,7 @@ async def test_a_stopped_server_is_an_error(command: Command, wait: float) -> No
         assert f"no connection to {server.connect_string}: " in message
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("seconds_left", [0.1, 2, 4, 15])
 async def test_a_frozen_server_is_an_error(command: Command, seconds_left: float) -> None:
     """Depending on the time, the client is still connected, makes its first attempt, or has failed."""

@@ -1,4 +1,4 @@
-"""A scheduler that shuts down reports each one-time job that it has not started."""
+"""A scheduler that shuts down reports each one-time job that it has not started, and can start again."""
 
 from __future__ import annotations
 
@@ -123,3 +123,25 @@ def test_a_blocked_listener_does_not_block_the_shutdown(coord_server: ServerHand
     process.scheduler.shutdown()
     has_shut_down.set()
     assert wait_until(lambda: waits) == [True]
+
+
+@pytest.mark.slow
+def test_a_scheduler_can_restart_while_a_job_still_runs(coord_server: ServerHandle) -> None:
+    process = Process(coord_server)
+    has_started = threading.Event()
+    may_end = threading.Event()
+
+    def work() -> None:
+        has_started.set()
+        may_end.wait(WAIT_SECONDS)
+
+    process.scheduler.add_job(work, id="report")
+    wait_until(lambda: process.submitted and has_started.is_set())
+    process.scheduler.shutdown(wait=False)
+    process.scheduler.start()
+    may_end.set()
+    wait_until(lambda: process.executed)
+    process.submit("mail")
+    wait_until(lambda: "mail" in process.executed)
+    process.scheduler.shutdown()
+    assert process.executed == ["report", "mail"]

@@ -40,6 +40,22 @@ def test_hosts_may_be_text_bytes_or_a_list(hosts: Any) -> None:
     assert connect(hosts).hosts == "a:1,b:2/app"
 
 
+@pytest.mark.parametrize(
+    ("hosts", "expected"),
+    [
+        ("b:2,c:3", "b:2,c:3/app"),
+        ("b:2/ ", "b:2/app"),
+        ("local:", "local:#/app"),
+        ("local:#", "local:#/app"),
+        pytest.param("local:/data", "local:/data#/app", marks=pytest.mark.posix("the path has no drive")),
+    ],
+)
+def test_set_hosts_keeps_the_chroot(hosts: str, expected: str) -> None:
+    zk = connect("a:1/app")
+    zk.set_hosts(hosts)
+    assert zk.hosts == expected
+
+
 @pytest.mark.parametrize("hosts", [None, 2181, [None], [b"a:1"], [], b"\xff:1"])
 def test_other_types_of_hosts_are_rejected(hosts: Any) -> None:
     with pytest.raises(BadArguments, match=r"hosts must be a string|connection string"):

@@ -112,13 +112,17 @@ class ExecutorLink:
     time_limit: float | None
     lock: AbstractContextManager[object]
     """The executor's reentrant lock. It keeps a job from being submitted or started during `stop`."""
-    logger: Callable[[], SafeLogger]
+    logger_name: Callable[[], str]
     scheduler_loop: Callable[[], asyncio.AbstractEventLoop | None]
     """Returns the event loop in which coroutine functions run."""
     abandon: Callable[[Run], None]
     """Reports a run that does not request its turn again because of a shutdown."""
     finish: Callable[[Run, asyncio.Task[None]], None]
     """Is called once for each submitted run, with its finished task."""
+
+    @property
+    def logger(self) -> SafeLogger:
+        return SafeLogger(self.logger_name())
 
 
 class TurnThread:
@@ -163,7 +167,7 @@ class TurnThread:
     def start_attempt(self, run: Run, grant: aio.Grant) -> None:
         """Call the job's function. Raises `CancelledError` instead if `stop` has been called."""
         executor = self._executor
-        attempt = Attempt(run.job, grant, (run.jobstore, [run.run_time], executor.logger().logger.name))
+        attempt = Attempt(run.job, grant, (run.jobstore, [run.run_time], executor.logger_name()))
         with executor.lock:
             if self.is_stopping:
                 raise asyncio.CancelledError
@@ -298,7 +302,7 @@ class _TurnLoop:
             if grant is not None and (attempt := run.attempt) is not None:
                 attempt.cancel()
                 await self._record_end(run, runs, grant)
-                self._executor.logger().error("Error running job %s", job.id, exc_info=error)
+                self._executor.logger.error("Error running job %s", job.id, exc_info=error)
             return False
         finally:
             if run.attempt is not None:
@@ -311,9 +315,7 @@ class _TurnLoop:
         job, due = run.job, run.due
         verdict = await runs.begin(due, run.run_time, grant, job.max_instances)
         if verdict is Verdict.OVERRUN:
-            self._executor.logger().warning(
-                "skipped the run of %s at %s: %s", job.name, run.run_time, OVERRUN
-            )
+            self._executor.logger.warning("skipped the run of %s at %s: %s", job.name, run.run_time, OVERRUN)
             arguments = events.EVENT_JOB_MAX_INSTANCES, job.id, run.jobstore, [run.run_time]
             run.events.append(events.JobSubmissionEvent(*arguments))
             raise _LeaveTurn
@@ -342,7 +344,7 @@ class _TurnLoop:
         return outcome
 
     def _miss(self, run: Run, reason: str) -> None:
-        run.events.append(run.log_missed(self._executor.logger(), reason))
+        run.events.append(run.log_missed(self._executor.logger, reason))
         self.histories.skip(run.due, reason)
 
 
@@ -382,7 +384,7 @@ class _Histories:
                 self._skips[znode] = []
                 await runs.skip(ranges)
         except CoordError as error:
-            self._executor.logger().error("cannot record the skipped runs of %s: %s", znode, error)
+            self._executor.logger.error("cannot record the skipped runs of %s: %s", znode, error)
         finally:
             del self._skips[znode]
 

@@ -354,6 +354,33 @@ async def test_pitfall_27_waiting_clients_notice_a_raised_limit(
         await crowd.go("d")
 
 
+@pytest.mark.parametrize("has_seen_the_pause", [False, True])
+async def test_a_request_for_several_permits_waits_during_a_pause(zk, has_seen_the_pause):
+    operator = Semaphore(zk, PATH)
+    await operator.set_limit(0)
+    semaphore = operator if has_seen_the_pause else Semaphore(zk, PATH)
+    with pytest.raises(trio.WouldBlock):
+        async with semaphore.acquire(2, wait=False):
+            pytest.fail("granted")
+    outcomes = {}
+
+    async def want(permits):
+        try:
+            async with semaphore.acquire(permits):
+                outcomes[permits] = "granted"
+        except ValueError as error:
+            outcomes[permits] = str(error)
+
+    with time_limit("both requests end"):
+        async with trio.open_nursery() as nursery:
+            for waiting, permits in enumerate([4, 2], 1):
+                nursery.start_soon(want, permits)
+                await until_waiting(zk, QUEUE[KAZOO], waiting)
+            assert not outcomes
+            await operator.set_limit(3)
+    assert outcomes == {4: f"{PATH} has a limit of 3: 4 permits can never be acquired", 2: "granted"}
+
+
 async def test_a_request_above_a_lowered_limit_does_not_block_the_queue(zk: Client) -> None:
     semaphore, refused = Semaphore(zk, PATH, 3), trio.Event()
 

@@ -21,7 +21,7 @@ from coord.recipes.kafka.records import encode_broker
 from coord.wire.records import Op
 from recipes import BrokerIdTaken, BrokerInfo, BrokerRegistry, BrokerView, Controller, EndpointTaken
 from tests.support.proxy import open_proxy
-from tests.support.waiting import time_limit
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.faults import cancel_everywhere, open_world
 from tests.unit.recipes.kafka.kafka_cluster import controlled, end_session
 
@@ -113,6 +113,78 @@ async def test_two_brokers_cannot_have_the_same_endpoint(zk: Client) -> None:
         with pytest.raises(EndpointTaken, match="broker 1"):
             async with registry.register(info(2, 9000), takeover_seconds=0.1):
                 pytest.fail("registered")
+
+
+@pytest.mark.parametrize("lost_replies", [(), (1,), (2,), (1, 2)], ids=str)
+@pytest.mark.parametrize("port", [9001, 9002], ids=["same endpoint", "other endpoint"])
+async def test_of_two_brokers_that_race_for_an_endpoint_the_first_gets_it(
+    hosts, zk, port, lost_replies
+):
+    registry = BrokerRegistry(zk)
+    async with registry.register(info(3)):  # The first broker creates the parent and the cluster's ID.
+        pass
+    outcomes = {}
+
+    async def run_broker(proxy, broker):
+        async with coord.connect(proxy.hosts, timeout=30) as client:
+            try:
+                async with BrokerRegistry(client).register(broker, takeover_seconds=5):
+                    outcomes[broker.id] = "registered"
+                    await trio.sleep_forever()
+            except EndpointTaken:
+                outcomes[broker.id] = "refused"
+
+    async with open_proxy(hosts) as first, open_proxy(hosts) as second, trio.open_nursery() as nursery:
+        proxies = {1: first, 2: second}
+        for broker in info(1, 9001), info(2, port):
+            is_held = proxies[broker.id].hold(Op.MULTI)
+            nursery.start_soon(run_broker, proxies[broker.id], broker)
+            await until(is_held.is_set)
+        for number, proxy in proxies.items():
+            if number in lost_replies:
+                proxy.swallow_reply(Op.MULTI, then_closed=True)
+            proxy.let_pass()
+            await until(lambda proxy=proxy, number=number: proxy.lost.is_set() or number in outcomes)
+        for proxy in proxies.values():
+            proxy.reopen()
+        await until(lambda: len(outcomes) == 2)
+        assert outcomes == {1: "registered", 2: "refused" if port == 9001 else "registered"}
+        await zk.sync()
+        assert (await registry.brokers()).keys() == ({1} if port == 9001 else {1, 2})
+        nursery.cancel_scope.cancel()
+
+
+async def test_the_later_of_two_brokers_withdraws_and_waits_for_the_endpoint(hosts, zk):
+    registry = BrokerRegistry(zk)
+    async with registry.register(info(3)):
+        pass
+    registered = trio.Event()
+
+    async def run_later_broker(client):
+        async with BrokerRegistry(client).register(info(2, 9000)):
+            registered.set()
+
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
+        async with trio.open_nursery() as nursery:
+            is_held = proxy.hold(Op.MULTI)
+            nursery.start_soon(run_later_broker, client)
+            await until(is_held.is_set)
+            async with registry.register(info(1, 9000)):
+                proxy.let_pass()
+                is_withdrawing = proxy.hold(Op.DELETE)
+                await until(is_withdrawing.is_set)
+                with zk.watch() as watch:
+                    assert await zk.exists("/brokers/ids/2", watch=watch, linearizable=True)
+                    proxy.let_pass()
+                    await watch.wait()
+                assert not registered.is_set()
+            await until(registered.is_set)
+
+
+async def test_a_lone_restart_reads_the_brokers_once(hosts, zk):
+    async with BrokerRegistry(zk).register(info(1)), open_proxy(hosts) as proxy:
+        async with coord.connect(proxy.hosts, timeout=30) as client, BrokerRegistry(client).register(info(2)):
+            assert proxy.requests.count(Op.GET_CHILDREN) + proxy.requests.count(Op.GET_CHILDREN2) == 1
 
 
 @pytest.mark.parametrize("same_client", [False, True])

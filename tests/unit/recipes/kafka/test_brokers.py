@@ -117,9 +117,7 @@ async def test_two_brokers_cannot_have_the_same_endpoint(zk: Client) -> None:
 
 @pytest.mark.parametrize("lost_replies", [(), (1,), (2,), (1, 2)], ids=str)
 @pytest.mark.parametrize("port", [9001, 9002], ids=["same endpoint", "other endpoint"])
-async def test_of_two_brokers_that_race_for_an_endpoint_the_first_gets_it(
-    hosts, zk, port, lost_replies
-):
+async def test_of_two_brokers_that_race_for_an_endpoint_the_first_gets_it(hosts, zk, port, lost_replies):
     registry = BrokerRegistry(zk)
     async with registry.register(info(3)):  # The first broker creates the parent and the cluster's ID.
         pass

@@ -398,9 +398,8 @@ async def test_a_nested_request_is_checked_for_a_deadlock_when_the_pause_ends(zk
             except RuntimeError:
                 outcomes.append("refused")
 
-    async with (
-        trio.open_nursery() as nursery
-    ):  # without a time limit, which would turn the error into a warning
+    # A time limit around the request would turn the error into a warning.
+    async with trio.open_nursery() as nursery:
         nursery.start_soon(nest)
         await until(lambda: semaphore._limit == 0)
         await until_waiting(zk, QUEUE[KAZOO], 1)

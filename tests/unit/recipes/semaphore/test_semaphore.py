@@ -381,31 +381,16 @@ async def test_a_request_for_several_permits_waits_during_a_pause(zk, has_seen_t
     assert outcomes == {4: f"{PATH} has a limit of 3: 4 permits can never be acquired", 2: "granted"}
 
 
-@pytest.mark.parametrize(
-    ("outer", "inner", "expected"), [(2, 2, "refused"), (3, 1, "refused"), (1, 2, "granted")]
-)
-async def test_a_nested_request_is_checked_for_a_deadlock_when_the_pause_ends(zk, outer, inner, expected):
-    semaphore = Semaphore(zk, PATH, 3)
-    operator = Semaphore(zk, PATH)
-    outcomes = []
-
-    async def nest():
-        async with semaphore.acquire(outer):
-            await semaphore.set_limit(0)
-            try:
-                async with semaphore.acquire(inner):
-                    outcomes.append("granted")
-            except RuntimeError:
-                outcomes.append("refused")
-
-    # A time limit around the request would turn the error into a warning.
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(nest)
-        await until(lambda: semaphore._limit == 0)
-        await until_waiting(zk, QUEUE[KAZOO], 1)
-        await operator.set_limit(3)
-        await until(lambda: outcomes)
-    assert outcomes == [expected]
+async def test_a_nested_request_for_several_permits_is_refused_during_a_pause(zk):
+    semaphore = Semaphore(zk, PATH, 4)
+    async with semaphore.acquire(2):
+        await semaphore.set_limit(0)
+        with time_limit("the refusal"), pytest.raises(ValueError, match="is paused"):
+            async with semaphore.acquire(2):
+                pytest.fail("granted")
+        await semaphore.set_limit(4)
+        async with semaphore.acquire(2):
+            assert len(await semaphore.holders()) == 4
 
 
 async def test_a_request_above_a_lowered_limit_does_not_block_the_queue(zk: Client) -> None:

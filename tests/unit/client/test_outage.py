@@ -147,6 +147,24 @@ def test_only_a_missing_local_server_gets_advice(reasons: dict[str, str], has_ad
     assert ("coord serve" in outage.end_round(0)) == has_advice
 
 
+@pytest.mark.parametrize(
+    ("why", "has_advice"),
+    [
+        ("the server closed the connection", True),
+        ("[Errno 104] Connection reset by peer", True),
+        ("TLS failed: the connection broke", True),
+        ("the server aborted the TLS handshake; is this a TLS port?", True),
+        ("[Errno 111] Connection refused", False),
+        ("the server's certificate was rejected: certificate has expired", False),
+    ],
+)
+def test_a_server_that_closes_new_connections_may_have_too_many(why: str, has_advice: bool) -> None:
+    outage = Outage()
+    outage.record_failure(ONE, why)
+    warning = outage.end_round(0)
+    assert ("maxClientCnxns" in warning and "needs TLS" in warning) == has_advice
+
+
 async def test_an_unreachable_server_is_logged_once_per_reason(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:

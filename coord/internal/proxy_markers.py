@@ -188,6 +188,39 @@ def has_thread_safe_constructor(cls: type) -> bool:
     return "_thread_safe_constructor" in vars(cls)
 
 
+def not_picklable(reason: str) -> Callable[[C], C]:
+    """Mark a recipe whose copy would be wrong, although its client can be pickled. `reason` says why."""
+
+    def mark(cls: C) -> C:
+        type.__setattr__(cls, "_why_not_picklable", reason)
+        return cls
+
+    return mark
+
+
+def why_not_picklable(cls: type) -> str:
+    return getattr(cls, "_why_not_picklable", "")
+
+
+def remembers_calls(*attributes: str) -> Callable[[C], C]:
+    """Mark a recipe that learns from its calls. Its equal copies in one process share `attributes`, or the
+    whole object if none is given.
+
+    This does not apply to subclasses, whose further state and arguments are unknown.
+    """
+
+    def mark(cls: C) -> C:
+        type.__setattr__(cls, "_remembered_attributes", attributes)
+        return cls
+
+    return mark
+
+
+def remembered_attributes_of(cls: type) -> tuple[str, ...] | None:
+    """Return the arguments of `remembers_calls`, or None if the class does not have that marker."""
+    return vars(cls).get("_remembered_attributes")
+
+
 def _mark_class(cls: C, attribute: str) -> C:
     type.__setattr__(cls, attribute, True)
     return cls

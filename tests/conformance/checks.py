@@ -17,12 +17,13 @@ from functools import partial
 from multiprocessing.reduction import ForkingPickler
 from typing import Any
 
+import pytest
 import trio
 
 from coord import BadArguments, ConnectionLost
 from coord.recipes.base.attempts import CONTENTION_SECONDS
 from coord.testing import conformance as general
-from coord.testing.scene import SESSION_SECONDS, STEP_SECONDS, TIMEOUT_SECONDS
+from coord.testing.scene import PEER_SESSION_SECONDS, SESSION_SECONDS, STEP_SECONDS, TIMEOUT_SECONDS
 from recipes import CURATOR, KAZOO, GrantLost, LayoutConflict
 from tests.conformance.adapters import ADAPTERS, BAD_DATA
 from tests.conformance.flavors import FLAVORS, current_actor
@@ -41,6 +42,9 @@ BRIDGED = ("asyncio", "threads")
 
 REJECTIONS = (TypeError, ValueError, BadArguments)
 
+NOT_PICKLABLE = ("Lease", "MultiLease", "Partitioner", "Timetable")
+"""These recipes refuse to be pickled, even with a `LazyClient`."""
+
 RAISE_IN_THREADS = ("Once", "Queue", "RateLimiter")
 """In threads, these recipes raise if an attempt fails. The others return a falsy value."""
 
@@ -57,7 +61,7 @@ class Rule(Enum):
     ARGUMENTS = "Arguments are validated before any side effect, and an iterable is consumed once."
     WAITING = "A long wait says what it waits for, and churn cannot stall it indefinitely."
     LAYOUTS = "Beside kazoo or Curator on the same path, a recipe interoperates or raises `LayoutConflict`."
-    PROCESSES = "Passing a client or recipe to a spawned process works, or the error says what to do."
+    PROCESSES = "A pickled recipe works as a copy, or the error says what to send instead."
     CONVENTIONS = "`timeout`, `wait` and the truth of a result mean the same in every call that can wait."
 
 
@@ -500,19 +504,33 @@ def interoperates_or_raises_layout_conflict(scene):
 
 
 @check(Rule.PROCESSES)
-def pickling_says_to_connect_in_the_other_process(scene):
+def a_client_from_connect_says_what_to_send(scene):
     """`multiprocessing` pickles the arguments of a spawned process like this. A session cannot be shared by
-    two processes, so no recipe can work there, and each must raise the error."""
+    two processes, so each recipe of such a client must raise the error."""
     recipe = scene.entered(scene.start("construct")).handle
     for argument in (scene.client.zk, recipe):
-        with _case(repr(argument)):
-            try:
-                ForkingPickler.dumps(argument)
-            except (TypeError, AttributeError, pickle.PicklingError) as error:
-                message = str(error)
-            else:
-                message = "it was pickled: extend this check to use it in a spawned process"
-            assert "connect" in message, message
+        with _case(repr(argument)), pytest.raises(TypeError, match="send a `LazyClient`"):
+            ForkingPickler.dumps(argument)
+
+
+@check(Rule.PROCESSES, lambda adapter: adapter.recipe != "watch_config", flavors=BRIDGED)
+def a_copy_works_or_the_error_says_what_to_send(scene):
+    """The copy uses a received client, as in a worker. What it yields belongs to that client's session."""
+    api = scene.flavor.api
+    zk = api.LazyClient(scene.world.hosts, timeout=PEER_SESSION_SECONDS)
+    subject = scene.flavor.translated(scene.adapter)(api, zk, scene.path, None, {})
+    if scene.adapter.recipe in NOT_PICKLABLE:
+        with pytest.raises(TypeError, match="send its LazyClient"):
+            ForkingPickler.dumps(subject.make())
+        return
+    copy = pickle.loads(ForkingPickler.dumps(subject.make()))
+    subject.make = lambda: copy
+    scene.peer("allow")
+    scene.actors.append(scene.flavor.Actor(scene.flavor, subject.use_as))
+    handle = scene.entered(scene.actors[-1]).handle
+    if scene.adapter.grants:
+        with pytest.raises(TypeError, match="send a `LazyClient`"):
+            ForkingPickler.dumps(handle[0] if isinstance(handle, tuple) else handle)
 
 
 # -- 9. conventions -------------------------------------------------------------------------------------

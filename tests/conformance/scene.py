@@ -67,6 +67,7 @@ class World:
         self._started = time.time()
         self.portal.call_sync(self.server.put_clock_forward, self.clock.current_time())
         self.hosts = self.server.connect_string
+        self.portal.server_ports.add(str(self.server.port))  # lazy clients then end with this world
         connect = partial(coord.connect, self.hosts, timeout=PEER_SESSION_SECONDS)
         self.zk = self._server_stack.enter_context(wrap_context_manager(self.portal, connect))
 

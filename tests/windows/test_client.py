@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from datetime import timedelta
 
 import pytest
@@ -40,6 +41,31 @@ def test_a_thread_takes_a_lock_and_keeps_every_byte(shared_server):
     with blocking.connect(shared_server) as zk, blocking.Lock(zk, "/threads/lock"):
         zk.create("/threads/data", DATA)
         assert zk.get("/threads/data")[0] == DATA
+
+
+POOL = """
+import sys
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from coord.blocking import Counter, LazyClient, Lock
+
+def increment(lock, counter, _item):
+    with lock as grant:
+        counter.set(counter.value() + 1)
+        return grant.session_id
+
+if __name__ == "__main__":
+    zk = LazyClient(sys.argv[1])
+    counter = Counter(zk, "/pool/counter")
+    with ProcessPoolExecutor(2) as pool:
+        sessions = set(pool.map(partial(increment, Lock(zk, "/pool/lock"), counter), range(30)))
+    print(counter.value(), len(sessions) <= 2)
+"""
+
+
+def test_the_workers_of_a_pool_share_a_lock(shared_server, tmp_path):
+    (tmp_path / "pool.py").write_text(POOL)
+    assert run(sys.executable, tmp_path / "pool.py", shared_server).stdout.split() == ["30", "True"]
 
 
 def test_tls_authenticates_both_sides(start, tmp_path):

@@ -73,6 +73,10 @@ class Chroot:
         if self.path:
             check_path(self.path, "chroot")
 
+    def __reduce__(self) -> tuple[type[Chroot], tuple[str]]:
+        """Pickle's protocols 0 and 1 do not support slots."""
+        return Chroot, (self.path,)
+
     def to_server_path(self, path: str) -> str:
         if not self.path:
             return path

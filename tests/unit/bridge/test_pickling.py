@@ -9,6 +9,7 @@ import gc
 import pickle
 import weakref
 from datetime import timedelta
+from unittest import mock
 
 import pytest
 
@@ -179,6 +180,16 @@ def test_the_sides_of_a_read_write_lock_stay_together(zk):
     assert received.read is read
 
 
+def test_the_client_of_a_recipe_is_sent(zk):
+    assert copy_of(blocking.Topics(zk).zk).exists("/")
+
+
+@pytest.mark.parametrize("protocol", range(pickle.HIGHEST_PROTOCOL + 1))
+def test_every_protocol_works(zk, protocol):
+    with pickle.loads(pickle.dumps(JobLock(zk, "report"), protocol)) as grant:
+        assert grant.path.startswith("/jobs/report/")
+
+
 def test_codecs_methods_and_empty_locks_are_sent(zk):
     for codec in (recipes.TEXT, recipes.INT32, recipes.INT64):
         assert copy_of(codec) is codec
@@ -289,13 +300,13 @@ USES = {
     "Queue": (("/path",), lambda queue: (queue.put(b""), queue.size(), queue.status())),
     "Barrier": (("/path",), lambda barrier: barrier.wait()),
     "DoubleBarrier": (("/path", 1), enter),
-    "CyclicBarrier": (("/path", 1), enter),
     "Party": (("/path",), lambda party: (enter(party.join()), party.members())),
     "Discovery": (("/path",), lambda discovery: discovery.instances("web")),
     "ServiceProvider": (("/path", "web"), enter),
     "BrokerRegistry": ((), lambda registry: registry.brokers()),
     "Topics": ((), lambda topics: topics.view()),
 }
+"""`CyclicBarrier` is omitted, because the number of its requests depends on timing."""
 
 
 @pytest.mark.parametrize("name", USES)
@@ -326,7 +337,33 @@ def test_a_new_copy_needs_no_more_requests_than_a_used_object(world, name):
 
 def test_a_deep_copy_shares_lazy_clients_and_their_recipes(zk):
     shared = [zk, blocking.ReadWriteLock(zk, "/a").read, blocking.Lease(zk, "/b", 5), aio.LazyClient("a")]
+    shared += [JobLock(zk, "report"), secured]
     assert all(one is other for one, other in zip(shared, copy.deepcopy(shared), strict=True))
+
+
+@pytest.mark.parametrize("cls", [blocking.Client, blocking.LazyClient, coord.LazyClient])
+def test_a_deep_copy_of_a_mock_keeps_its_configuration(cls):
+    double = mock.NonCallableMock(spec=cls, hosts="configured")
+    assert copy.deepcopy(double).hosts == "configured"
+
+
+@pytest.mark.parametrize("api", [blocking, coord], ids=lambda api: api.__name__)
+def test_a_deep_copy_keeps_a_wrapper_and_follows_a_subclass(api):
+    class Wrapper:
+        inner = None
+
+        def __getattr__(self, name):
+            return getattr(self.inner, name)
+
+    class Separate(api.LazyClient):
+        def __reduce__(self):
+            return Separate, (self.hosts,)
+
+    wrapper = Wrapper()
+    wrapper.inner = api.LazyClient("zk.invalid")
+    assert copy.deepcopy(wrapper).inner is wrapper.inner
+    separate = Separate("zk.invalid")
+    assert copy.deepcopy(separate) is not separate
 
 
 def test_objects_of_one_session_are_neither_pickled_nor_deep_copied(world, zk):
@@ -340,3 +377,16 @@ def test_objects_of_one_session_are_neither_pickled_nor_deep_copied(world, zk):
             for duplicate in (pickle.dumps, copy.deepcopy):
                 with pytest.raises(TypeError, match="send a `LazyClient`"):
                     duplicate(local)
+
+
+# -- errors ---------------------------------------------------------------------------------------------
+
+
+def test_a_task_can_send_its_error_back():
+    exported = [getattr(module, name) for module in (coord, recipes) for name in module.__all__]
+    classes = [cls for cls in exported if isinstance(cls, type) and issubclass(cls, coord.CoordError)]
+    assert coord.RequestTooLarge in classes
+    for cls in classes:
+        error = cls(7 if cls is coord.RequestTooLarge else "why", path="/a", operation="create")
+        received = copy_of(error)
+        assert (type(received), str(received), vars(received)) == (cls, str(error), vars(error))

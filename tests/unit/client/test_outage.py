@@ -162,7 +162,7 @@ def test_a_server_that_closes_new_connections_may_have_too_many(why: str, has_ad
     outage = Outage()
     outage.record_failure(ONE, why)
     warning = outage.end_round(0)
-    assert ("maxClientCnxns" in warning and "needs TLS" in warning) == has_advice
+    assert ("maxClientCnxns" in warning and "agree on TLS" in warning) == has_advice
 
 
 async def test_an_unreachable_server_is_logged_once_per_reason(

@@ -142,6 +142,7 @@ test-oldest-torch: $(VENV)/.ready  ## the torchrun backend with the oldest suppo
 INTERPRETER_TESTS := tests/unit/bridge tests/integration/bridge tests/conformance/test_finalizers.py \
 	tests/unit/client/test_guards.py tests/integration/client/test_guards.py \
 	tests/unit/client/test_direct_read.py tests/integration/client/test_direct_read.py \
+	tests/unit/client/test_portable_settings.py \
 	tests/unit/client/test_unclosed_watches.py tests/unit/server/test_garbage_collector.py \
 	tests/integration/cli/test_interrupted.py tests/repository/released/test_interface.py
 

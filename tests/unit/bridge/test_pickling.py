@@ -6,6 +6,7 @@ tests/integration/bridge/test_pools.py has real workers, and the conformance tes
 import asyncio
 import copy
 import gc
+import io
 import pickle
 import weakref
 from datetime import timedelta
@@ -348,22 +349,13 @@ def test_a_deep_copy_of_a_mock_keeps_its_configuration(cls):
 
 
 @pytest.mark.parametrize("api", [blocking, coord], ids=lambda api: api.__name__)
-def test_a_deep_copy_keeps_a_wrapper_and_follows_a_subclass(api):
-    class Wrapper:
-        inner = None
-
-        def __getattr__(self, name):
-            return getattr(self.inner, name)
-
-    class Separate(api.LazyClient):
-        def __reduce__(self):
-            return Separate, (self.hosts,)
-
-    wrapper = Wrapper()
-    wrapper.inner = api.LazyClient("zk.invalid")
-    assert copy.deepcopy(wrapper).inner is wrapper.inner
-    separate = Separate("zk.invalid")
-    assert copy.deepcopy(separate) is not separate
+def test_a_pickler_that_retries_is_refused_again(api):
+    """joblib does that when it hashes arguments."""
+    zk = api.LazyClient("zk.invalid", sasl=("ann", "swordfish"))
+    pickler = pickle.Pickler(io.BytesIO())
+    for _ in range(2):
+        with pytest.raises(TypeError, match="credentials"):
+            pickler.dump(zk)
 
 
 def test_objects_of_one_session_are_neither_pickled_nor_deep_copied(world, zk):

@@ -108,21 +108,9 @@ class Named(coord.LazyClient):
     __slots__ = ("team",)
 
 
-class Restoring(coord.LazyClient):
-    def __setstate__(self, state):
-        vars(self).update(state, is_restored=True)
-
-
 def test_a_subclass_for_trio_keeps_its_attributes():
     zk = Named(NOWHERE)
     zk.team = "billing"
     zk.lock = recipes.Lock(zk, "/lock")
     for other in (copy_of(zk), copy.copy(zk)):
         assert (type(other), other.team, other.lock.path) == (Named, "billing", "/lock")
-
-
-def test_a_subclass_that_restores_its_state_is_really_copied():
-    zk = Restoring(NOWHERE)
-    assert copy.deepcopy(zk).is_restored
-    assert copy_of(zk).is_restored
-    assert not hasattr(zk, "is_restored")

@@ -538,11 +538,14 @@ zk = connect(HOSTS, timeout=60).start()
 lock, other = Lock(zk, "/lock"), Lock(zk, "/other")
 zk.ensure_path("/other")
 lock.acquire()
+is_held = threading.Event()
 def acquire_and_stay():  # a thread that ends with a lock is warned of
     other.acquire()
+    is_held.set()
     threading.Event().wait()
 for _ in range(2):
     threading.Thread(target=acquire_and_stay, daemon=True).start()
+is_held.wait()  # a grant that reaches its thread during the exit is already lost
 while len(zk.children("/other")) < 2:
     pass
 """

@@ -26,6 +26,7 @@ FEATURE_LEVELS = {
     "0.11.0": 8,
     "0.12.0": 8,
     "0.13.0": 8,
+    "0.14.0": 8,
 }
 """The highest feature level of each released version."""
 

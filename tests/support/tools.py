@@ -35,6 +35,15 @@ def missing_program(name: str) -> str:
     return "" if shutil.which(name) else f"{name} is not installed"
 
 
+def skip_unless_files_allowed(count: int) -> None:
+    """Skip the current test if the hard limit of open files, which `ulimit -n` lowers, is below `count`."""
+    import resource  # Windows lacks it
+
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard_limit != resource.RLIM_INFINITY and hard_limit < count:
+        pytest.skip(f"the test needs {count} open files, but the hard limit is {hard_limit}")
+
+
 def require_module(name: str) -> ModuleType:
     """Import a module of an optional package, or else skip or fail the current test."""
     try:

@@ -32,7 +32,7 @@ from tests.integration.local.local_servers import (
 )
 from tests.support.extent import NIGHTLY
 from tests.support.servers import errors_in
-from tests.support.tools import require_module
+from tests.support.tools import require_module, skip_unless_files_allowed
 from tests.support.waiting import WAIT_SECONDS, time_limit, until, wait_until
 from tests.unit.storage.log_contents import proposals, zxids
 
@@ -280,6 +280,8 @@ PRELUDES = {
 def test_unusual_programs_start_a_server(directory: Path, host: str) -> None:
     if host == "gevent":
         require_module("gevent")
+    if host == "many files":
+        skip_unless_files_allowed(2048)
     command = [sys.executable, "-c", PRELUDES[host] + PROGRAM, f"local:{directory}"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
     assert (done.returncode, done.stdout, errors_in(done.stderr)) == (0, "reporting\n", [])

@@ -24,6 +24,7 @@ from coord.server.network.tls_layer import TlsLayer
 from coord.wire.frames import FrameBuffer
 from coord.wire.records import Op, Xid
 from tests.support.certificates import Authority
+from tests.support.tools import skip_unless_files_allowed
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 _REPLY = Struct(">iiqi")
@@ -256,6 +257,7 @@ def test_at_a_rate_requests_go_round_robin_and_wait_for_a_free_slot() -> None:
 
 
 def test_a_rate_works_with_more_than_1024_open_files() -> None:
+    skip_unless_files_allowed(2048)
     with ExitStack() as stack:
         limits = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(2048, limits[0]), limits[1]))

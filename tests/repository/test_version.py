@@ -8,7 +8,7 @@ import pytest
 
 import coord
 from coord.limits import FEATURE_LEVEL_MAX
-from coord.state.feature_levels import FIRST_VERSIONS
+from coord.state.feature_levels import FIRST_VERSIONS, first_release
 from coord.storage import metadata_files
 
 FEATURE_LEVELS = {
@@ -50,3 +50,9 @@ def test_a_new_feature_level_has_a_new_version(version: str, highest: int, tmp_p
     """If this fails, increase the version in coord/version.py, and add it to `FIRST_VERSIONS`."""
     known = [level for level, since in FIRST_VERSIONS.items() if not is_newer(since, version, tmp_path)]
     assert known == [*range(1, highest + 1)]
+
+
+@pytest.mark.parametrize("level", range(1, max(FEATURE_LEVELS.values()) + 1))
+def test_the_first_release_of_a_feature_level_is_the_oldest_that_supports_it(level: int) -> None:
+    releases = [name for name, highest in FEATURE_LEVELS.items() if highest >= level and ".dev" not in name]
+    assert first_release(level) == releases[0]

@@ -57,7 +57,7 @@ def commands() -> str:
 
 
 def _help_of(command: str) -> str:
-    """Return the output of ``coord COMMAND --help`` on a terminal with 88 columns."""
+    """Return the output of ``coord COMMAND --help`` on a terminal with 88 columns, shortened for the page."""
     if not command:
         return main_help()  # `main` would print the static help, which may be outdated.
     out = io.StringIO()
@@ -65,7 +65,13 @@ def _help_of(command: str) -> str:
     with patch.dict(os.environ, environment), redirect_stdout(out), suppress(SystemExit):
         main([*command.split(), "--help"])
     text = "\n".join(line.rstrip() for line in out.getvalue().rstrip().splitlines())
-    return _with_short_usage(text)
+    return _with_short_usage(_without_help_option(text))
+
+
+def _without_help_option(text: str) -> str:
+    """Remove the line for ``--help``, which every command has, and its heading if no other option follows."""
+    text = re.sub(r"\n  -h, --help +show this (?:help )?message and exit\.?", "", text, flags=re.IGNORECASE)
+    return re.sub(r"\n\n[Oo]ptions:(?=\n\n|\Z)", "", text)
 
 
 def _with_short_usage(text: str) -> str:

@@ -31,6 +31,7 @@ _FOOTPRINT: Final = {
     "failover_seconds": "failover time",
 }
 _WITHOUT_TLS: Final = "Without TLS"
+_WITH_TLS: Final = "With TLS"
 _BOOTSTRAP_WAIT: Final = (
     f" (a new coord ensemble waits for {PEER_WAIT_MS / 1000:g} s on purpose, but a restarted one does not)"
 )
@@ -52,7 +53,7 @@ def cold_rows(data: Data) -> list[str]:
 
 def by_encryption(data: Data) -> dict[str, Data]:
     """Divide a run with `--tls` into two, by heading: its plain rows, and those with TLS."""
-    return {_WITHOUT_TLS: _rows(data, encrypted=False), "With TLS": _rows(data, encrypted=True)}
+    return {_WITHOUT_TLS: _rows(data, encrypted=False), _WITH_TLS: _rows(data, encrypted=True)}
 
 
 def _rows(data: Data, *, encrypted: bool) -> Data:
@@ -124,7 +125,8 @@ def _cpu_shares(runs: Mapping[str, Data], key: str) -> list[float]:
 
 def _table(heading: str, data: Data) -> str:
     sides = list(data["sides"].values())
-    has_rates = heading != _WITHOUT_TLS or len(sides) == 1  # those rates stand on another page
+    # Rates vary between runs, so those of the run with TLS would contradict the main tables.
+    has_rates = heading not in (_WITHOUT_TLS, _WITH_TLS) or len(sides) == 1
     names = [Implementation(kind).full_name for kind in data["sides"]]
     columns = [f"{heading}, operations per second", *names] if has_rates else [heading]
     if len(sides) > 1:

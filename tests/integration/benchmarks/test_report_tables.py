@@ -107,6 +107,17 @@ def test_rows_with_tls_have_a_table_of_their_own() -> None:
     assert text.count("other programs had a median of 20 % and a maximum of 30 %.") == 1
 
 
+def test_a_comparison_with_tls_has_only_ratios() -> None:
+    sides = {"coord": _side(2, 0), "zookeeper": _side(1, 0)}
+    for side, rate in zip(sides.values(), (3000.0, 2000.0), strict=True):
+        side["rates"] = {"reads 1x1": [rate], "reads 1x1, TLS": [rate]}
+        side["p99_us"] = {"reads 1x1": [100.0], "reads 1x1, TLS": [100.0]}
+    text = figures(by_encryption(_data(**sides)), footprint=False)
+    table = "| Throughput ratio | p99 latency ratio |\n| --- | ---: | ---: |\n| reads 1x1 | 1.50 | 1.00 |\n"
+    assert f"| Without TLS {table}" in text
+    assert f"| With TLS {table}" in text
+
+
 def test_the_caption_covers_the_background_load_of_all_runs() -> None:
     quiet = _side(2, 0) | {"others": {"reads <1x1>": [0.1]}}
     busy = _side(2, 0) | {"others": {"reads <1x1>": [0.3]}}

@@ -28,6 +28,9 @@ STAGING = ("staging1", "staging2", "staging3")
 LOST_MEMBER = "A lost member"
 RESTORE = "Restore from a backup"
 SUPERUSER_SECTION = "Define the superuser"
+"""The only procedure that is in ensemble.md, and not in the runbook."""
+LOST_QUORUM = "A lost quorum"
+COPIED_DIRECTORY = "One of two directories is a copy"
 ADD_SUPERUSER_LINE = (
     'echo "DigestAuthenticationProvider.superDigest=super:'
     '$(printf super:PASSWORD | openssl sha1 -binary | base64)" >> /etc/coord/zoo.cfg'
@@ -71,7 +74,8 @@ class Drill:
         def succeeds() -> bool:
             nonlocal printed
             status, printed = self.site.run(on or self.zk1, command)
-            is_diagnosis = command.endswith(" members")  # It fails if a member does not serve.
+            # These commands fail if a member does not serve, or if its disk has lost writes.
+            is_diagnosis = command.endswith(" members") or "the disk once held" in expected
             return (status == 0 or is_diagnosis) and bool(re.search(pattern_of(expected), printed))
 
         def describe() -> str:
@@ -129,7 +133,7 @@ def define_superuser(drill: Drill) -> None:
     """Without the password, a client can neither reconfigure nor give itself the permission."""
     for machine in drill.production:
         drill.type(ADD_SUPERUSER_LINE, on=machine)
-    drill.follow(SUPERUSER_SECTION)
+        drill.type("systemctl restart coord", on=machine)
     for attempt in (
         "reconfig --remove 3",
         "--auth digest:super:wrong reconfig --remove 3",
@@ -157,6 +161,18 @@ def lost_disk(drill: Drill) -> None:
     drill.zk2.stop(signal.SIGKILL)
     (drill.zk2.data_dir / "myid").unlink(missing_ok=True)
     drill.follow("A lost disk")
+    drill.check_healthy(PRODUCTION, "17")
+
+
+def copied_directory(drill: Drill) -> None:
+    """zk1 has its former dataDir again, but a repair has left all its writes in `log.damaged`."""
+    drill.follow(COPIED_DIRECTORY, last=1)
+    log_dir = drill.zk1.directory / "var/lib/coord-log"
+    drill.zk1.replace_setting(f"dataLogDir={log_dir}")
+    (log_dir / "coord" / "log").mkdir(parents=True)
+    (drill.zk1.data_dir / "coord" / "log").rename(log_dir / "coord" / "log.damaged")
+    drill.follow(COPIED_DIRECTORY, first=2)
+    drill.follow(LOST_QUORUM, first=2)
     drill.check_healthy(PRODUCTION, "17")
 
 
@@ -195,7 +211,7 @@ def lost_quorum(drill: Drill) -> None:
         machine.stop(signal.SIGKILL)
         shutil.rmtree(machine.data_dir / "coord")
         (machine.data_dir / "coord").mkdir()
-    drill.follow("A lost quorum")
+    drill.follow(LOST_QUORUM)
     drill.check_healthy(PRODUCTION, "17")
     assert drill.next_token() > token
 
@@ -276,9 +292,10 @@ DRILLS: dict[str, Callable[[Drill], None]] = {
     SUPERUSER_SECTION: define_superuser,
     LOST_MEMBER: lost_member,
     "A lost disk": lost_disk,
+    COPIED_DIRECTORY: copied_directory,
     "A network partition": network_partition,
     "A member without a vote": member_without_vote,
-    "A lost quorum": lost_quorum,
+    LOST_QUORUM: lost_quorum,
     "Split brain": split_brain,
     RESTORE: restore_from_backup,
     "From copies of all disks": restore_from_disk_copies,
@@ -287,7 +304,7 @@ DRILLS: dict[str, Callable[[Drill], None]] = {
 
 
 def test_no_block_is_left_out() -> None:
-    assert {block.title for block in blocks(TEXT)} == DRILLS.keys()
+    assert {block.title for block in blocks(TEXT)} == DRILLS.keys() - {SUPERUSER_SECTION}
     assert {block.language for block in blocks(TEXT)} == {"console", "properties"}
 
 

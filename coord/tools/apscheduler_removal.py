@@ -22,7 +22,8 @@ _OPERATION: Final = "remove"
 
 
 async def remove_apscheduler_job(zk: Client, path: str) -> None:
-    """Raises `NotEmpty` if a run holds or awaits the lock, and `BadArguments` for the znode `DATES`."""
+    """Raises `NotEmpty` if a run holds or awaits the lock, or if the history has children. Raises
+    `BadArguments` for the znode `DATES`."""
     if path.endswith(f"/{DATES}"):
         raise BadArguments(
             f"expected a single job, but all jobs with a date trigger share {DATES}; leave it in place, "
@@ -30,7 +31,13 @@ async def remove_apscheduler_job(zk: Client, path: str) -> None:
             path=path,
             operation=_OPERATION,
         )
-    while True:
+    while history := await zk.exists(f"{path}/{HISTORY}"):
+        if history.num_children:
+            raise NotEmpty(
+                f"expected a history without children, but {path}/{HISTORY} has some; move or delete them",
+                path=path,
+                operation=_OPERATION,
+            )
         try:
             await _delete_znodes(zk, path)
         except (NodeExists, NoNode, NotEmpty) as error:
@@ -41,8 +48,7 @@ async def remove_apscheduler_job(zk: Client, path: str) -> None:
                     path=path,
                     operation=_OPERATION,
                 ) from None
-            if await zk.exists(f"{path}/{HISTORY}") is not None:
-                continue  # the znodes have changed since they were listed
+            continue  # the znodes have changed since they were listed
         return
 
 

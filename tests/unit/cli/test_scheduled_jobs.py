@@ -21,6 +21,7 @@ from coord.recipes.timetables.layout import Cursor, JobState, RunRecord
 from coord.testing import embedded_server
 from coord.tools import scheduled_jobs
 from recipes import Lock, Once, Queue
+from tests.support.waiting import time_limit
 
 DUE_MS = 1_798_000_000_000
 DUE = local_time(DUE_MS)
@@ -198,6 +199,25 @@ async def test_a_refused_command_keeps_an_apscheduler_job(
     with pytest.raises(error, match="expected a"):
         await scheduled_jobs.control_job(zk, f"/jobs/{name}", command)
     assert await zk.exists(f"/jobs/{name}/turns")
+
+
+async def test_a_celery_entry_named_history_is_not_taken_for_an_apscheduler_job(zk: coord.Client) -> None:
+    await put_entry(zk, "history")
+    await put(zk, "/shop/history/history", History([run("done")]).encode())
+    with pytest.raises(coord.NoNode, match="belongs to Celery"):
+        await scheduled_jobs.control_job(zk, "/shop/history", "remove")
+    assert await zk.exists("/shop/history/history")
+    await put_apscheduler_job(zk, "/jobs/history")
+    await scheduled_jobs.control_job(zk, "/jobs/history", "remove")
+    assert await zk.children("/jobs") == []
+
+
+async def test_remove_refuses_a_history_that_has_children(zk: coord.Client) -> None:
+    await put_apscheduler_job(zk, "/jobs/report")
+    await zk.create("/jobs/report/history/note")
+    with time_limit("the refusal"), pytest.raises(coord.NotEmpty, match="expected a history without"):
+        await scheduled_jobs.control_job(zk, "/jobs/report", "remove")
+    assert await zk.exists("/jobs/report/turns")
 
 
 async def test_remove_refuses_a_running_apscheduler_job(zk: coord.Client) -> None:

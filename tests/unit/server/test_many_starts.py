@@ -129,15 +129,15 @@ async def test_a_failed_snapshot_does_not_stop_the_server(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     tokens = await run_jobs(tmp_path, SEGMENTS)
-    real_open = os.open
+    real_open = open
 
-    def open_on_full_disk(path, *arguments, **options) -> int:
-        if Path(path).name.startswith("snapshot."):
+    def open_on_full_disk(path, *arguments, **options):
+        if Path(str(path)).name.startswith("snapshot."):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return real_open(path, *arguments, **options)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(os, "open", open_on_full_disk)
+        patch.setattr("builtins.open", open_on_full_disk)  # on Windows, coord does not call `os.open`
         async with a_server(tmp_path) as server:
             await until(lambda: "the snapshot failed" in caplog.text)
             tokens.append(await run_job(server))

@@ -124,7 +124,8 @@ async def test_pitfall_48_an_unnoticed_bounce_counts_as_a_failure_and_a_return(z
         )
         # Another broker has led in the meantime: a bounced broker is not the same as before.
         assert view.states[ORDERS] == PartitionState(1, before.leader_epoch + 2, 1, (2, 1))
-        assert me.epoch == (await BrokerRegistry(zk).brokers())[1].epoch
+        epoch = (await BrokerRegistry(zk).brokers())[1].epoch
+        await until(lambda: me.epoch == epoch)  # the broker and the controller react independently
 
 
 @pytest.mark.slow

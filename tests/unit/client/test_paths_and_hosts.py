@@ -14,6 +14,7 @@ from coord.client.connection.host_provider import PAUSE_SECONDS_MAX, HostProvide
 from coord.client.connection.hosts import Address, Host, parse_connect_string
 from coord.client.protocol.requests import Chroot, check_path
 from coord.errors import BadArguments
+from tests.unit.client.home import provide_home_directory
 
 
 @pytest.mark.parametrize(
@@ -50,7 +51,8 @@ def test_hosts_may_be_text_bytes_or_a_list(hosts: Any) -> None:
         pytest.param("local:/data", "local:/data#/app", marks=pytest.mark.posix("the path has no drive")),
     ],
 )
-def test_set_hosts_keeps_the_chroot(hosts: str, expected: str) -> None:
+def test_set_hosts_keeps_the_chroot(monkeypatch, tmp_path, hosts: str, expected: str) -> None:
+    provide_home_directory(monkeypatch, tmp_path)
     zk = connect("a:1/app")
     zk.set_hosts(hosts)
     assert zk.hosts == expected

@@ -13,6 +13,7 @@ import recipes
 from coord import ConfigError, TlsSettings, aio, blocking
 from coord.client.portable_settings import machine_of
 from tests.support.certificates import Authority
+from tests.unit.client.home import provide_home_directory
 
 FLAVORS = pytest.mark.parametrize("api", [coord, aio, blocking], ids=lambda api: api.__name__)
 SECRET = "swordfish"
@@ -65,7 +66,8 @@ def test_a_copy_has_the_current_settings_but_no_observer(api):
     assert received.default_acl == tuple(coord.READ_ACL)
 
 
-def test_a_bare_local_server_is_sent_as_its_directory():
+def test_a_bare_local_server_is_sent_as_its_directory(monkeypatch, tmp_path):
+    provide_home_directory(monkeypatch, tmp_path)
     hosts = copy_of(coord.LazyClient("local:#/app")).hosts
     assert hosts.endswith("coord#/app")
 
@@ -77,7 +79,8 @@ def test_a_bare_local_server_is_sent_as_its_directory():
         *("127.1", "0", "0.0.0.0", "[::1]", "[::]", "[::ffff:127.0.0.1]", "zk.invalid,localhost", "local:"),
     ],
 )
-def test_an_address_that_depends_on_the_machine_names_it(host):
+def test_an_address_that_depends_on_the_machine_names_it(monkeypatch, tmp_path, host):
+    provide_home_directory(monkeypatch, tmp_path)
     assert machine_of(host).startswith(socket.gethostname())
 
 

@@ -98,12 +98,7 @@ def internal_members(*names: str) -> Callable[[C], C]:
 
     The proxies of the class and of its subclasses hide them.
     """
-
-    def mark(cls: C) -> C:
-        type.__setattr__(cls, "_internal_members", frozenset(names))
-        return cls
-
-    return mark
+    return lambda cls: _mark_class(cls, "_internal_members", frozenset(names))
 
 
 def internal_members_of(cls: type) -> frozenset[str]:
@@ -190,12 +185,7 @@ def has_thread_safe_constructor(cls: type) -> bool:
 
 def not_picklable(reason: str) -> Callable[[C], C]:
     """Mark a recipe whose copy would be wrong, although its client can be pickled. `reason` says why."""
-
-    def mark(cls: C) -> C:
-        type.__setattr__(cls, "_why_not_picklable", reason)
-        return cls
-
-    return mark
+    return lambda cls: _mark_class(cls, "_why_not_picklable", reason)
 
 
 def why_not_picklable(cls: type) -> str:
@@ -208,12 +198,7 @@ def remembers_calls(*attributes: str) -> Callable[[C], C]:
 
     This does not apply to subclasses, whose further state and arguments are unknown.
     """
-
-    def mark(cls: C) -> C:
-        type.__setattr__(cls, "_remembered_attributes", attributes)
-        return cls
-
-    return mark
+    return lambda cls: _mark_class(cls, "_remembered_attributes", attributes)
 
 
 def remembered_attributes_of(cls: type) -> tuple[str, ...] | None:
@@ -221,6 +206,6 @@ def remembered_attributes_of(cls: type) -> tuple[str, ...] | None:
     return vars(cls).get("_remembered_attributes")
 
 
-def _mark_class(cls: C, attribute: str) -> C:
-    type.__setattr__(cls, attribute, True)
+def _mark_class(cls: C, attribute: str, value: object = True) -> C:
+    type.__setattr__(cls, attribute, value)
     return cls

@@ -1,4 +1,4 @@
-"""Explains errors of the TLS record layer, for both the client and the server.
+"""Has the size of a TLS record, and explains errors of the record layer, for both the client and the server.
 
 OpenSSL's reason alone does not distinguish a peer that does not use TLS from a record that was damaged in
 transit. Version 3.0 reports a damaged header in the same way as plain text, and version 3.6 reports all
@@ -10,6 +10,9 @@ from __future__ import annotations
 import re
 import ssl
 from typing import Final
+
+RECORD_BYTES: Final = 16 * 1024
+"""The maximum plaintext size of a TLS record."""
 
 NOT_TLS: Final = "the peer does not use TLS on this port"
 _DAMAGED: Final = "a damaged record was received"

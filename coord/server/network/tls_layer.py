@@ -13,10 +13,8 @@ import ssl
 from collections.abc import Mapping
 from typing import Any, Final
 
-from coord.security.tls_records import reason_of, record_fault
+from coord.security.tls_records import RECORD_BYTES, reason_of, record_fault
 
-RECORD_BYTES: Final = 16 * 1024
-"""The maximum plaintext size of a TLS record."""
 HANDSHAKE_RECORD: Final = 0x16
 """The first byte of every TLS connection."""
 

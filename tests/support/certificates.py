@@ -86,6 +86,15 @@ class Authority:
         settings = {"key_store": pem(file), "trust_store": pem(self.file)} | others
         return TlsSettings(**settings)
 
+    def secure_port_config(self, host: str, port: int) -> dict[str, str]:
+        """The keys of zoo.cfg for a client port that requires a certificate from this authority."""
+        return {
+            "secureClientPort": str(port),
+            "secureClientPortAddress": host,
+            "ssl.keyStore.location": str(self.issue(host)),
+            "ssl.trustStore.location": str(self.file),
+        }
+
 
 def pem(file: Path) -> Store:
     return Store(file, StoreKind.PEM)

@@ -110,12 +110,7 @@ def test_it_follows_new_hosts(programs, tmp_path):
 
 def test_mutual_tls_with_relative_paths(programs, tmp_path):
     authority, port = Authority(tmp_path), free_port()
-    config = {
-        "secureClientPort": str(port),
-        "secureClientPortAddress": HOST,
-        "ssl.keyStore.location": str(authority.issue(HOST)),
-        "ssl.trustStore.location": str(authority.file),
-    }
+    config = authority.secure_port_config(HOST, port)
     certificate = authority.issue()
     with ServerProcess(tmp_path / "server", LONG_SESSIONS | config, implementation=Implementation.COORD):
         tls = f"coord.TlsSettings.from_files(ca={authority.file.name!r}, cert={certificate.name!r})"

@@ -98,12 +98,7 @@ def test_the_boot_starts_the_member_and_does_not_wait_for_its_quorum() -> None:
 def test_the_variables_that_the_backup_unit_names_suffice_for_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     port = free_port()
-    settings = {
-        "secureClientPort": str(port),
-        "secureClientPortAddress": HOST,
-        "ssl.keyStore.location": str(authority.issue(HOST)),
-        "ssl.trustStore.location": str(authority.file),
-    }
+    settings = authority.secure_port_config(HOST, port)
     variables = {
         "COORD_SERVER": f"{HOST}:{port}",
         "COORD_TLS_CA": str(authority.file),

@@ -46,12 +46,7 @@ def test_the_lock_is_free_after_the_exit(program):
 def test_a_busy_client_sends_the_release_before_the_block_ends(tmp_path, is_encrypted, backlog_bytes):
     authority = Authority(tmp_path)
     port = free_port()
-    config = {
-        "secureClientPort": str(port),
-        "secureClientPortAddress": HOST,
-        "ssl.keyStore.location": str(authority.issue(HOST)),
-        "ssl.trustStore.location": str(authority.file),
-    }
+    config = authority.secure_port_config(HOST, port)
     tls = coord.TlsSettings.from_files(ca=authority.file, cert=authority.issue()) if is_encrypted else None
 
     async def write(zk, task_status):

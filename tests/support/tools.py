@@ -41,7 +41,7 @@ def skip_unless_files_allowed(count: int) -> None:
 
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard_limit != resource.RLIM_INFINITY and hard_limit < count:
-        pytest.skip(f"the test needs {count} open files, but the hard limit is {hard_limit}")
+        pytest.skip(reason=f"the test needs {count} open files, but the hard limit is {hard_limit}")
 
 
 def require_module(name: str) -> ModuleType:

@@ -17,9 +17,8 @@ from coord.security.tls_settings import Store, StoreKind, TlsSettings
 from tests.support.certificates import Authority
 from tests.unit.storage.other_user import SERVICE
 
-pytestmark = pytest.mark.skipif(
-    sys.platform == "win32" or os.geteuid() != 0, reason="only root can act as another user"
-)
+IS_ROOT = sys.platform != "win32" and os.geteuid() == 0
+pytestmark = pytest.mark.skipif(not IS_ROOT, reason="only root can act as another user")
 
 
 @pytest.fixture(scope="module")

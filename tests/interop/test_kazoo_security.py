@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.servers import free_ports
+from tests.support.servers import free_port_range
 from tests.support.tools import require_module
 
 AS_JAVA = Path(__file__).parent / "as_java"
@@ -38,7 +38,7 @@ def test_kazoos_own_tests_of_tls_and_sasl(tmp_path: Path) -> None:
             "COORD_LOG": str(log),
             "ZOOKEEPER_PATH": str(tmp_path),
             "ZOOKEEPER_VERSION": "3.8.0",
-            "ZOOKEEPER_PORT_OFFSET": str(free_ports(1)[0] // 100 * 100),
+            "ZOOKEEPER_PORT_OFFSET": str(free_port_range(30).start),  # ten for each member
             "PYTEST_ADDOPTS": "",
         },
         capture_output=True,

@@ -77,20 +77,38 @@ atexit.register(_locks.close)
 
 
 @cache
-def _our_ports() -> Iterator[int]:
-    """Return an endless, shuffled cycle of ports that no other test process on this machine uses, so that a
-    server finds its port free after a restart.
+def _our_block() -> range:
+    """Return ports that no other test process on this machine uses, so that a server finds its port free
+    after a restart.
 
     A process owns a block of ports while it listens on the first one. Unlike a lock file, this works for all
     users and leaves nothing behind."""
     starts = NON_EPHEMERAL_PORTS[::PORTS_PER_BLOCK]
-    chance = random.SystemRandom()  # tests may seed the module's generator
-    for first in chance.sample(starts, len(starts)):
+    for first in _shuffled(starts):
         with suppress(OSError):
             _locks.enter_context(socket.create_server((HOST, first)))
-            ports = range(first + 1, min(first + PORTS_PER_BLOCK, NON_EPHEMERAL_PORTS.stop))
-            return cycle(chance.sample(ports, len(ports)))
+            return range(first + 1, min(first + PORTS_PER_BLOCK, NON_EPHEMERAL_PORTS.stop))
     raise AssertionError(f"other test processes own all {len(starts)} blocks of ports")
+
+
+@cache
+def _our_ports() -> Iterator[int]:
+    return cycle(_shuffled(_our_block()))
+
+
+def _shuffled(ports: range) -> list[int]:
+    return random.SystemRandom().sample(ports, len(ports))  # tests may seed the module's generator
+
+
+def _is_free(port: int) -> bool:
+    with socket.socket() as probe:
+        allow_rebinding(probe)
+        try:
+            probe.bind((HOST, port))
+            probe.listen()  # with SO_REUSEADDR, `bind` alone may succeed on a port in use
+        except OSError:
+            return False
+    return True
 
 
 def own_host(member: int) -> str:
@@ -104,16 +122,16 @@ def free_port() -> int:
     The port is outside of the ephemeral range. A client that keeps retrying a stopped server's port could
     otherwise get that port as its source port, and connect to itself.
     """
-    for port in islice(_our_ports(), PORTS_PER_BLOCK):
-        with socket.socket() as probe:
-            allow_rebinding(probe)
-            try:
-                probe.bind((HOST, port))
-                probe.listen()  # with SO_REUSEADDR, `bind` alone may succeed on a port in use
-            except OSError:
-                continue
-        return port
-    raise AssertionError("all ports of this process are in use")
+    return free_port_range(1).start
+
+
+def free_port_range(count: int) -> range:
+    """Return consecutive free ports, for a program that derives its ports from the first one."""
+    for first in islice(_our_ports(), PORTS_PER_BLOCK):
+        ports = range(first, first + count)
+        if ports[-1] in _our_block() and all(map(_is_free, ports)):
+            return ports
+    raise AssertionError(f"this process has no free range of {count} port(s)")
 
 
 def errors_in(stderr: str) -> list[str]:

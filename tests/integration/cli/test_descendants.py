@@ -6,6 +6,7 @@ import shlex
 import signal
 import subprocess
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -45,7 +46,7 @@ def job(tmp_path, monkeypatch):
 
 
 def coord_with(*, orphan_seconds, report_seconds=0):
-    """Return the command `coord` with shorter times for the descendants that outlive the command's group."""
+    """Return the command `coord` with shorter times for the descendants that outlive the command."""
     code = f"""
 import sys
 from coord.__main__ import main
@@ -152,23 +153,117 @@ while not pathlib.Path("go").exists():
 """
 
 
+@contextmanager
+def counting_job(server, directory, script, program=IMPATIENT):
+    """Yield the process of `coord lock`, whose script runs `COUNTING_JOB` as "$@" until the block ends."""
+    command = ["bash", "-c", script, "bash", sys.executable, "-IS", "-c", COUNTING_JOB]
+    process = start(program, server, "lock", "/job", "--", *command, cwd=directory)
+    try:
+        wait_until((directory / "signals").exists)
+        yield process
+    finally:
+        (directory / "go").touch()
+
+
+def signal_and_await_report(process, number):
+    process.send_signal(number)
+    assert "waiting for them" in process.stderr.readline()
+
+
+def assert_keeps_the_lock(server, process, directory, expected):
+    """Assert that `COUNTING_JOB` gets exactly the expected signals, and that coord keeps waiting for it."""
+    signals = directory / "signals"
+    wait_until(lambda: signals.read_text() == expected)
+    with pytest.raises(subprocess.TimeoutExpired):
+        process.wait(2.5)  # It searches for the job at least twice more.
+    assert signals.read_text() == expected
+    assert in_line(server, "/job")
+
+
 @pytest.mark.parametrize(("number", "expected"), [(signal.SIGTERM, "TERM\n"), (signal.SIGHUP, "")])
 def test_a_remaining_job_gets_one_sigterm_except_after_a_hang_up(lasting, tmp_path, number, expected):
-    command = ["bash", "-c", 'setsid "$@" & wait', "bash", sys.executable, "-IS", "-c", COUNTING_JOB]
-    signals = tmp_path / "signals"
-    process = start(IMPATIENT, lasting, "lock", "/job", "--", *command, cwd=tmp_path)
-    try:
-        wait_until(signals.exists)
-        process.send_signal(number)
-        assert "waiting for them" in process.stderr.readline()
-        wait_until(lambda: signals.read_text() == expected)
-        with pytest.raises(subprocess.TimeoutExpired):
-            process.wait(2.5)  # It searches for the job twice more.
-        assert in_line(lasting, "/job")
-    finally:
-        (tmp_path / "go").touch()
+    with counting_job(lasting, tmp_path, 'setsid "$@" & wait') as process:
+        signal_and_await_report(process, number)
+        assert_keeps_the_lock(lasting, process, tmp_path, expected)
     assert ended(process) == (128 + number, "")
-    assert signals.read_text() == expected
+    assert (tmp_path / "signals").read_text() == expected
+
+
+@pytest.mark.parametrize(
+    ("number", "status", "expected"),
+    [(signal.SIGHUP, 1, "TERM\n"), (signal.SIGTERM, 129, "TERM\n"), (signal.SIGHUP, 129, "")],
+    ids=["failure after SIGHUP", "129 after SIGTERM", "129 after SIGHUP"],
+)
+def test_only_sighup_with_status_129_is_a_hang_up(lasting, tmp_path, number, status, expected):
+    with counting_job(lasting, tmp_path, f"trap 'exit {status}' HUP TERM; setsid \"$@\" & wait") as process:
+        signal_and_await_report(process, number)
+        assert_keeps_the_lock(lasting, process, tmp_path, expected)
+    assert ended(process) == (status, "")
+
+
+def test_a_service_that_fails_after_a_reload_loses_the_leadership(lasting, job):
+    script = f"trap 'touch reloaded' HUP; setsid {{job}} & {WAIT_FOR_GO}; exit 1"
+    process = start(IMPATIENT, lasting, "elect", "/job", "--", *bash(script, job))
+    wait_until(job.beats)
+    process.send_signal(signal.SIGHUP)
+    wait_until(Path("reloaded").exists)
+    assert_survives(job)
+    assert in_line(lasting, "/job")
+    Path("go").touch()
+    wait_until(lambda: not in_line(lasting, "/job"))
+    assert job.is_dead()
+    assert ended(process)[0] == 1
+
+
+@pytest.mark.parametrize(
+    ("number", "status", "expected"),
+    [
+        pytest.param(signal.SIGINT, 1, "TERM\n", id="one after SIGINT"),
+        pytest.param(signal.SIGQUIT, 1, "TERM\n", id="one after SIGQUIT"),
+        pytest.param(signal.SIGTERM, 1, "TERM\n", id="only the forwarded one after SIGTERM"),
+        pytest.param(signal.SIGHUP, 0, "", id="none after SIGHUP and success"),
+        pytest.param(signal.SIGHUP, 1, "", id="none after SIGHUP and failure"),
+        pytest.param(signal.SIGHUP, 129, "", id="none after a hang-up"),
+    ],
+)
+def test_the_sigterms_of_a_job_in_the_commands_group(lasting, tmp_path, number, status, expected):
+    script = f"trap 'exit {status}' INT QUIT TERM HUP; nohup \"$@\" > /dev/null & wait"
+    program = coord_with(orphan_seconds=0.5)  # Two SIGTERMs at the same time could merge into one.
+    with counting_job(lasting, tmp_path, script, program) as process:
+        signal_and_await_report(process, number)
+        assert_keeps_the_lock(lasting, process, tmp_path, expected)
+    assert ended(process) == (status, "")
+
+
+def test_a_job_in_the_commands_group_has_time_to_finish_after_sigint(lasting, tmp_path):
+    with counting_job(lasting, tmp_path, '"$@" & wait', PATIENT) as process:
+        signal_and_await_report(process, signal.SIGINT)
+        assert_keeps_the_lock(lasting, process, tmp_path, "")
+    assert ended(process) == (130, "")
+
+
+def test_sigint_after_a_hang_up_sends_sigterm_even_to_a_stopped_job(lasting, tmp_path):
+    with counting_job(lasting, tmp_path, 'nohup "$@" > /dev/null & echo $! > pid; wait') as process:
+        pid_file = tmp_path / "pid"
+        wait_until(lambda: pid_file.exists() and pid_file.read_text())
+        pid = int(pid_file.read_text())
+        signal_and_await_report(process, signal.SIGHUP)
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            process.send_signal(signal.SIGINT)
+            assert_keeps_the_lock(lasting, process, tmp_path, "TERM\n")
+        finally:
+            os.kill(pid, signal.SIGCONT)
+    assert ended(process) == (129, "")
+
+
+def test_ctrl_c_ends_the_background_jobs_of_a_script(lasting, job):
+    command = bash("sleep 100 & {job} & wait", job)
+    with Terminal([*IMPATIENT, "--server", lasting.address, "lock", "/job", "--", *command]) as terminal:
+        wait_until(job.beats)
+        terminal.type(CTRL_C)
+        wait_until(lambda: not in_line(lasting, "/job"))
+        assert job.is_dead()
 
 
 LIKE_SU = """

@@ -115,6 +115,18 @@ def write(path: str = "/a", body: bytes = b"") -> Call:
 # -- the handshake --------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("body", [b"", bytes(68)], ids=["short", "stat"])
+def test_a_reply_that_was_read_while_the_client_stopped_is_ignored(body: bytes) -> None:
+    session = opened()
+    session.submit(get())
+    sent(session)
+    session.close()
+    session.take_outcomes()
+    session.receive(reply(1, body=body), 0.0)
+    assert (session.state, session.id) == (SessionState.CLOSED, 7)
+    assert not session.take_outcomes()
+
+
 def test_a_new_session_with_a_used_id_is_closed_and_only_a_broken_server_is_retried_slowly() -> None:
     session = opened()
     session.detach()

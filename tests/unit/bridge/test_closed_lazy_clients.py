@@ -6,6 +6,7 @@ import asyncio
 import gc
 import pickle
 import weakref
+from contextlib import ExitStack
 
 import pytest
 import trio
@@ -66,6 +67,25 @@ def test_a_closed_threaded_client_is_freed(coord_server, ending):
     gc.collect()
     with pytest.raises(coord.ClientClosed):
         zk.exists("/")
+    del zk
+    wait_until(lambda: is_freed(session), timeout=20)
+
+
+@pytest.mark.parametrize("ending", ["close", "detach", "block", "stack"])
+def test_a_started_threaded_client_is_closed_and_freed(coord_server, ending):
+    zk = blocking.LazyClient(coord_server.connect_string).start()
+    session = session_of(zk)
+    if ending == "block":
+        with zk.start():
+            pass
+    elif ending == "stack":
+        with ExitStack() as stack:
+            stack.push(zk.start())
+    else:
+        getattr(zk, ending)()
+    assert len(coord_server.sessions()) == (ending == "detach")
+    with pytest.raises(coord.ClientClosed):
+        zk.start()
     del zk
     wait_until(lambda: is_freed(session), timeout=20)
 

@@ -35,6 +35,10 @@ class Cancelled(BaseException):
         self.source = source
         self.operation = operation
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Omit `source`, which belongs to this process. Dask pickles an error together with its causes."""
+        return type(self), (None, str(self.operation))
+
 
 class Timeout:
     """The context manager that `fail_after` and `move_on_after` return. It applies to one thread."""

@@ -342,6 +342,58 @@ def test_a_deep_copy_shares_lazy_clients_and_their_recipes(zk):
     assert all(one is other for one, other in zip(shared, copy.deepcopy(shared), strict=True))
 
 
+class Tenant:
+    """A program's wrapper, which forwards all attributes that it lacks."""
+
+    def __init__(self, wrapped):
+        self.wrapped = wrapped
+
+    def __setstate__(self, state):
+        vars(self).update(state)
+
+    def __getattr__(self, name):
+        return getattr(self.wrapped, name)
+
+
+@pytest.mark.parametrize("api", [blocking, aio, coord], ids=lambda api: api.__name__)
+def test_a_deep_copy_of_a_wrapper_is_a_wrapper(api):
+    zk = api.LazyClient("zk.invalid", sasl=("ann", "swordfish"))
+    for wrapped in [zk] if api is coord else [zk, api.Lock(zk, "/lock")]:
+        duplicate = copy.deepcopy(Tenant(wrapped))
+        assert type(duplicate) is Tenant
+        assert duplicate.wrapped is wrapped
+
+
+class Plugin:
+    def __init_subclass__(cls):
+        """Like many mixins, this one does not call `super`."""
+
+
+@pytest.mark.parametrize("api", [blocking, aio, coord], ids=lambda api: api.__name__)
+def test_a_subclass_is_its_own_deep_copy_unless_it_defines_another(api):
+    class Subclass(Plugin, api.LazyClient):
+        pass
+
+    zk = Subclass("zk.invalid", sasl=("ann", "swordfish"))
+    assert copy.deepcopy(zk) is zk
+    Subclass.__deepcopy__ = lambda self, memo: "a copy"  # as a class decorator would
+    assert copy.deepcopy(zk) == "a copy"
+
+
+def test_a_subclass_of_a_recipe_of_one_session_can_say_how_to_copy_it(world):
+    class Reducible(blocking.Lock):
+        def __reduce__(self):
+            return str, (self.path,)
+
+    with blocking.connect(world.hosts) as own:
+        assert copy.deepcopy(Reducible(own, "/lock")) == "/lock"
+
+
+def test_a_lazy_client_works_on_a_python_without_the_private_table(world, monkeypatch):
+    monkeypatch.delattr(copy, "_deepcopy_dispatch")
+    assert blocking.Counter(blocking.LazyClient(world.hosts), "/counter").add(1) == 1
+
+
 @pytest.mark.parametrize("cls", [blocking.Client, blocking.LazyClient, coord.LazyClient])
 def test_a_deep_copy_of_a_mock_keeps_its_configuration(cls):
     double = mock.NonCallableMock(spec=cls, hosts="configured")
@@ -356,6 +408,46 @@ def test_a_pickler_that_retries_is_refused_again(api):
     for _ in range(2):
         with pytest.raises(TypeError, match="credentials"):
             pickler.dump(zk)
+
+
+@pytest.mark.parametrize("api", [blocking, aio], ids=lambda api: api.__name__)
+def test_a_pickler_that_retries_a_recipe_is_refused_again(api):
+    zk = api.LazyClient("zk.invalid", sasl=("ann", "swordfish"))
+    lock = api.Lock(zk, "/a")
+    by_keyword = api.Counter(zk=zk, path="/a")
+    for recipe in (lock, by_keyword, api.MultiLock(lock), api.ReadWriteLock(zk, "/a").read):
+        pickler = pickle.Pickler(io.BytesIO())
+        for _ in range(3):
+            with pytest.raises(TypeError, match="credentials"):
+                pickler.dump(recipe)
+
+
+def hash_like_joblib(value):
+    """Return all that a pickler has written in two attempts."""
+    stream = io.BytesIO()
+    pickler = pickle._Pickler(stream, protocol=3)
+    try:
+        pickler.dump(value)
+    except TypeError:
+        pickler.dump(value)
+    return stream.getvalue()
+
+
+@pytest.mark.parametrize("api", [blocking, aio, coord], ids=lambda api: api.__name__)
+def test_containers_of_different_recipes_never_have_the_same_hash(api):
+    def hashes(zk, paths):
+        counter = (recipes if api is coord else api).Counter
+        return {hash_like_joblib([zk, counter(zk, path)]) for path in paths}
+
+    assert len(hashes(api.LazyClient("zk.invalid", sasl=("ann", "swordfish")), ["/a", "/b"])) == 2
+    assert len(hashes(api.LazyClient("zk.invalid"), ["/a", "/b", "/a"])) == 2
+
+
+@pytest.mark.parametrize("arguments", [("Lease", "/lease", 5), ("MultiLease", 2, "/lease", 5)])
+def test_the_refusal_of_a_lease_asks_for_a_holder(zk, arguments):
+    name, *rest = arguments
+    with pytest.raises(TypeError, match="each process needs its own `holder`"):
+        pickle.dumps(getattr(blocking, name)(zk, *rest))
 
 
 def test_objects_of_one_session_are_neither_pickled_nor_deep_copied(world, zk):
@@ -382,3 +474,12 @@ def test_a_task_can_send_its_error_back():
         error = cls(7 if cls is coord.RequestTooLarge else "why", path="/a", operation="create")
         received = copy_of(error)
         assert (type(received), str(received), vars(received)) == (cls, str(error), vars(error))
+
+
+def test_a_task_can_send_the_cause_of_a_timeout_back(zk):
+    """Dask pickles an error together with its causes."""
+    with pytest.raises(TimeoutError) as caught, blocking.fail_after(0), blocking.Lock(zk, "/lock"):
+        pass
+    cause = caught.value.__cause__
+    received = copy_of(cause)
+    assert (type(received), str(received)) == (type(cause), str(cause))

@@ -2,6 +2,7 @@
 
 A forked child has only the thread that called `os.fork`. An import that another thread had begun would never
 finish there, and the child would wait for it forever. A fork therefore waits for the imports of this module.
+Each imported module has its own lock, so that the trio thread never waits for an unrelated import.
 """
 
 from __future__ import annotations
@@ -11,28 +12,48 @@ import os
 from importlib import import_module
 from threading import RLock
 from types import ModuleType
+from typing import Final
 
 from coord.internal.signal_safe import call_locked
 
-_lock = RLock()
+_locks: Final[dict[str, RLock]] = {}
+_table_lock = RLock()
+"""Keeps `_locks` unchanged during a fork."""
 
 
 def import_on_first_use(name: str) -> ModuleType:
-    """Import the module `name`. That module must not call this function while it is being imported, because
-    a thread that imports it directly would take the two locks in the opposite order."""
-    return call_locked(_lock, import_module, name)
+    """Import the module `name`. An import statement may follow, so that type checkers see its names.
+
+    That module must not call this function while it is being imported, because a fork takes the locks in the
+    opposite order.
+    """
+    lock = call_locked(_table_lock, _locks.setdefault, name, RLock())
+    return call_locked(lock, import_module, name)
+
+
+def _wait_for_imports() -> None:
+    _table_lock.acquire()
+    for lock in _locks.values():
+        lock.acquire()
+
+
+def _allow_imports() -> None:
+    try:
+        for lock in _locks.values():
+            lock.release()
+    finally:  # a lock is not held if Ctrl-C has interrupted the wait
+        _table_lock.release()
 
 
 def _reset_after_fork() -> None:
-    global _lock
-    _lock = RLock()
+    global _table_lock
+    _table_lock = RLock()
+    _locks.clear()
 
 
 # The newest `before` handler runs first. A fork thus waits for an import before it takes the lock of
 # `logging`, which the import may need.
 if hasattr(os, "register_at_fork"):  # Windows has no fork
     os.register_at_fork(
-        before=lambda: _lock.acquire(),
-        after_in_parent=lambda: _lock.release(),
-        after_in_child=_reset_after_fork,
+        before=_wait_for_imports, after_in_parent=_allow_imports, after_in_child=_reset_after_fork
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pwd
 import stat
 from pathlib import Path
 from typing import Final
@@ -21,8 +22,6 @@ _NETWORK_FILE_SYSTEMS: Final = frozenset(
 
 def home_directory() -> str:
     """Return the user's home directory, or "" if there is none. Environment variables are ignored."""
-    import pwd  # few programs need it
-
     try:
         return pwd.getpwuid(os.geteuid()).pw_dir
     except KeyError:  # as in many containers
@@ -66,8 +65,6 @@ def check_owner(data_dir: str) -> None:
 
 
 def _user_name(user: int) -> str:
-    import pwd  # few programs need it
-
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:  # as in many containers

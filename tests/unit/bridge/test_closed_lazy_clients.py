@@ -90,6 +90,15 @@ def test_a_started_threaded_client_is_closed_and_freed(coord_server, ending):
     wait_until(lambda: is_freed(session), timeout=20)
 
 
+def test_a_stack_closes_only_the_session_that_was_started(coord_server):
+    zk = blocking.LazyClient(coord_server.connect_string)
+    with ExitStack() as stack:
+        with redirect(zk, coord_server.connect_string):
+            stack.push(zk.start())
+        assert zk.exists("/")
+    assert zk.exists("/")
+
+
 def test_a_closed_asyncio_client_is_freed(coord_server):
     async def use_and_close():
         async with aio.LazyClient(coord_server.connect_string) as zk, aio.Lock(zk, "/lock"):

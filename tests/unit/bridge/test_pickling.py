@@ -364,6 +364,15 @@ def test_a_deep_copy_of_a_wrapper_is_a_wrapper(api):
         assert duplicate.wrapped is wrapped
 
 
+@pytest.mark.parametrize("api", [blocking, aio, coord], ids=lambda api: api.__name__)
+def test_a_wrapper_that_forwards_its_reduction_can_be_pickled_but_not_deep_copied(api):
+    zk = api.LazyClient("zk.invalid")
+    for wrapped in [zk] if api is coord else [zk, api.Lock(zk, "/a"), api.ReadWriteLock(zk, "/a").read]:
+        with pytest.raises(TypeError, match="give the wrapper a `__deepcopy__`"):
+            copy.deepcopy(weakref.proxy(wrapped))
+        assert type(copy_of(weakref.proxy(wrapped))) is type(wrapped)
+
+
 class Plugin:
     def __init_subclass__(cls):
         """Like many mixins, this one does not call `super`."""
@@ -441,6 +450,25 @@ def test_containers_of_different_recipes_never_have_the_same_hash(api):
 
     assert len(hashes(api.LazyClient("zk.invalid", sasl=("ann", "swordfish")), ["/a", "/b"])) == 2
     assert len(hashes(api.LazyClient("zk.invalid"), ["/a", "/b", "/a"])) == 2
+
+
+def test_the_same_holds_for_every_other_refusal(world, zk):
+    with blocking.connect(world.hosts) as own:
+        for client in (own, Unnamed(world.hosts)):
+            assert len({hash_like_joblib([blocking.Counter(client, path)]) for path in ("/a", "/b")}) == 2
+    assert len({hash_like_joblib([blocking.Lease(zk, path, 5)]) for path in ("/a", "/b")}) == 2
+
+
+@pytest.mark.parametrize("api", [blocking, coord], ids=lambda api: api.__name__)
+def test_a_subclass_can_catch_the_refusal(api):
+    class WithFallback(api.LazyClient):
+        def __reduce_ex__(self, protocol):
+            try:
+                return super().__reduce_ex__(protocol)
+            except TypeError:
+                return str, ("fallback",)
+
+    assert copy_of(WithFallback("zk.invalid", sasl=("ann", "swordfish"))) == "fallback"
 
 
 @pytest.mark.parametrize("arguments", [("Lease", "/lease", 5), ("MultiLease", 2, "/lease", 5)])

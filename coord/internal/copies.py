@@ -8,7 +8,7 @@ from __future__ import annotations
 import copy
 import copyreg
 import os
-from typing import Any, NoReturn, SupportsIndex
+from typing import Any, NoReturn
 
 
 def register_for_deep_copies(cls: type) -> None:
@@ -34,13 +34,16 @@ def _deep_copy(original: Any, memo: dict[int, object]) -> object:
     return original if isinstance(reduced, str) else vars(copy)["_reconstruct"](original, memo, *reduced)
 
 
-class OnlyForPickles(str):
-    """A string in the result of `__reduce__` that a pickler accepts, but `copy.deepcopy` refuses.
+def only_for_pickles(text: str, original: object) -> str:
+    """Return `text` for the reduction of `original`, in a form that `copy.deepcopy` refuses.
 
     A wrapper such as `weakref.proxy` also forwards `__reduce__`. Its deep copy would be a bare client with
-    another session.
+    another session. A subclass's own `__deepcopy__` may use the reduction.
     """
+    return text if hasattr(type(original), "__deepcopy__") else _OnlyForPickles(text)
 
+
+class _OnlyForPickles(str):
     __slots__ = ()
 
     def __reduce__(self) -> tuple[type[str], tuple[str]]:
@@ -53,25 +56,24 @@ class OnlyForPickles(str):
         )
 
 
-def reduce_or_refuse(original: Any, protocol: SupportsIndex, owner: Any) -> str | tuple[Any, ...]:
-    """Implement `__reduce_ex__` for the class `owner`. Before a refusal, the pickler writes random bytes.
+def reduce_to_refusal(error: TypeError) -> tuple[Any, ...]:
+    """Return a result for `__reduce_ex__` that makes the pickler write random bytes and raise `error`.
 
     joblib retries after a `TypeError`, and hashes the output of both attempts. The second attempt skips any
     object that the first one has begun, such as a list of recipes. Without the random bytes, different
     objects would have the same hash.
     """
-    try:
-        reduced: str | tuple[Any, ...] = super(owner, original).__reduce_ex__(protocol)
-    except TypeError as error:
-        if type(original).__reduce_ex__ is not owner.__reduce_ex__:
-            raise  # the caller is a subclass's method, which may catch the error
-        return tuple, ((os.urandom(16), _Refusal(error)),)
-    return reduced
+    return _refuse, (os.urandom(16), _Refusal(error))
 
 
 class _Refusal:
     def __init__(self, error: TypeError) -> None:
-        self._error = error
+        self.error = error
 
     def __reduce__(self) -> NoReturn:
-        raise self._error
+        raise self.error
+
+
+def _refuse(_random_bytes: bytes, refusal: _Refusal) -> NoReturn:
+    """`copy.copy` calls this, because it does not reduce the arguments."""
+    raise refusal.error

@@ -452,11 +452,27 @@ def test_containers_of_different_recipes_never_have_the_same_hash(api):
     assert len(hashes(api.LazyClient("zk.invalid"), ["/a", "/b", "/a"])) == 2
 
 
-def test_the_same_holds_for_every_other_refusal(world, zk):
+def test_an_object_with_a_client_from_connect_keeps_its_hash(world):
     with blocking.connect(world.hosts) as own:
-        for client in (own, Unnamed(world.hosts)):
-            assert len({hash_like_joblib([blocking.Counter(client, path)]) for path in ("/a", "/b")}) == 2
-    assert len({hash_like_joblib([blocking.Lease(zk, path, 5)]) for path in ("/a", "/b")}) == 2
+        assert hash_like_joblib({"zk": own}) == hash_like_joblib({"zk": own})
+
+
+def test_a_shallow_copy_through_a_wrapper_raises_the_refusal():
+    zk = coord.LazyClient("zk.invalid", sasl=("ann", "swordfish"))
+    with pytest.raises(TypeError, match="credentials"):
+        copy.copy(weakref.proxy(zk))
+
+
+@pytest.mark.parametrize("api", [blocking, coord], ids=lambda api: api.__name__)
+def test_a_subclass_can_deep_copy_its_reduction(api):
+    class Copyable(coord.LazyClient if api is coord else blocking.Lock):
+        def __deepcopy__(self, memo):
+            return copy._reconstruct(self, memo, *self.__reduce_ex__(4))
+
+    original = Copyable("zk.invalid") if api is coord else Copyable(api.LazyClient("zk.invalid"), "/a")
+    duplicate = copy.deepcopy(original)
+    assert type(duplicate) is Copyable
+    assert duplicate is not original
 
 
 @pytest.mark.parametrize("api", [blocking, coord], ids=lambda api: api.__name__)

@@ -6,6 +6,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -254,6 +255,19 @@ def test_sigint_after_a_hang_up_sends_sigterm_even_to_a_stopped_job(lasting, tmp
             assert_keeps_the_lock(lasting, process, tmp_path, "TERM\n")
         finally:
             os.kill(pid, signal.SIGCONT)
+    assert ended(process) == (129, "")
+
+
+def test_a_job_has_the_whole_delay_after_a_late_sigint(lasting, tmp_path):
+    with counting_job(
+        lasting, tmp_path, 'nohup "$@" > /dev/null & wait', coord_with(orphan_seconds=2)
+    ) as process:
+        signal_and_await_report(process, signal.SIGHUP)
+        assert_keeps_the_lock(lasting, process, tmp_path, "")
+        interrupted_at = time.monotonic()
+        process.send_signal(signal.SIGINT)
+        wait_until((tmp_path / "signals").read_text)
+        assert time.monotonic() - interrupted_at >= 2
     assert ended(process) == (129, "")
 
 

@@ -30,7 +30,9 @@ WORDS = (*(name.split(".")[-1] for name in ONE_SYSTEM_MODULES), "platform", "win
 MAY_DEPEND = re.compile(rf"\b({'|'.join(WORDS)}|os\.name|from os)\b")
 """Matches each file that can contain such a use. Parsing only those files keeps the test fast."""
 
-SUBJECTS = sorted({path.name for path in (PACKAGE / "posix").glob("[a-z]*.py")} - {"watchdog.py"})
+SUBJECTS = sorted(
+    {path.name for path in (PACKAGE / "posix").glob("[a-z]*.py")} - {"cgroups.py", "watchdog.py"}
+)
 
 
 def system_uses(source: str) -> Iterator[str]:

@@ -17,5 +17,6 @@ __all__ = [
     "is_running",
     "lower_priority",
     "shutdown_signals",
+    "volunteer_for_oom_kill",
     "wait_for_parent",
 ]

@@ -15,5 +15,6 @@ __all__ = [
     "disk_usage",
     "memory_bytes",
     "memory_limit",
+    "memory_uses",
     "open_files_limit",
 ]

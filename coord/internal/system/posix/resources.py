@@ -8,6 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.internal.system.posix.cgroups import cgroup_memory_uses
+
 NO_LIMIT: Final = resource.RLIM_INFINITY
 
 _MACOS_OPEN_MAX = 10240
@@ -50,28 +52,34 @@ def cpu_seconds() -> float:
 
 def memory_bytes() -> tuple[int, int] | None:
     """Return the virtual and the resident memory size, or None if the system does not report them."""
+    return _memory_bytes_of(Path("/proc/self"))
+
+
+def _memory_bytes_of(process: Path) -> tuple[int, int] | None:
     try:
-        virtual, resident = Path("/proc/self/statm").read_text().split()[:2]
-    except OSError:  # not on this platform
+        virtual, resident = map(int, (process / "statm").read_text().split()[:2])
+    except (OSError, ValueError):  # not on this platform
         return None
-    return int(virtual) * resource.getpagesize(), int(resident) * resource.getpagesize()
+    return virtual * resource.getpagesize(), resident * resource.getpagesize()
 
 
 def memory_limit() -> int | None:
-    """Return the host's memory in bytes, or the container's limit if that is lower, or None if unknown."""
-    try:
-        machine = os.sysconf("SC_PHYS_PAGES") * resource.getpagesize()
-    except (ValueError, OSError):  # not on this platform
-        return None
-    return min(machine, _container_limit(Path("/proc/self/cgroup")) or machine)
+    """Return the lowest limit of `memory_uses`, or None if the system reports none."""
+    return min((limit for limit, _ in memory_uses()), default=None)
 
 
-def _container_limit(groups: Path) -> int | None:
-    """Return the memory limit of this process's cgroup (version 2), which containers and systemd set."""
-    with suppress(OSError, ValueError):
-        group = groups.read_text().strip().rpartition("::/")[2]
-        return int((Path("/sys/fs/cgroup") / group / "memory.max").read_text())
-    return None
+def memory_uses(process: Path = Path("/proc/self")) -> list[tuple[int, int]]:
+    """Return each limit on this process's memory, with the bytes that are in use under it. Never raises.
+
+    The host's memory is paired with the process's resident size. The limit of an enclosing cgroup is paired
+    with the memory of all its processes, without the page cache, which the kernel can reclaim."""
+    _, resident = _memory_bytes_of(process) or (0, 0)
+    uses = []
+    with suppress(ValueError, OSError):  # not on this platform
+        if (pages := os.sysconf("SC_PHYS_PAGES")) > 0:
+            uses.append((pages * resource.getpagesize(), resident))
+    uses.extend((limit, max(used, resident)) for limit, used in cgroup_memory_uses(process))
+    return uses
 
 
 def disk_usage(directory: Path) -> tuple[int, int]:

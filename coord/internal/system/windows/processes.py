@@ -61,6 +61,10 @@ def lower_priority(niceness: int) -> None:
     _set_priority(api.current_process(), _BELOW_NORMAL_PRIORITY_CLASS)
 
 
+def volunteer_for_oom_kill() -> None:
+    """Windows kills no process if memory runs out."""
+
+
 def is_running(pid: int) -> bool:
     try:
         with api.closing_handle(api.open_process(pid, _SYNCHRONIZE)) as process:

@@ -35,6 +35,10 @@ def memory_limit() -> int | None:
     return None
 
 
+def memory_uses(process: Path = Path("/proc/self")) -> list[tuple[int, int]]:
+    return []
+
+
 def disk_usage(directory: Path) -> tuple[int, int]:
     usage = shutil.disk_usage(directory)
     return usage.total, usage.free

@@ -1,0 +1,193 @@
+"""The memory limits of a process, read from directories that imitate the kernel's files.
+
+The formats are those of the kernel's `cgroup-v2.rst` and `cgroup-v1/memory.rst`.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from coord.internal.system.resources import memory_limit, memory_uses
+
+MIB = 2**20
+UNLIMITED = 9223372036854771712
+HOST = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+
+
+class Kernel:
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.process = directory / "self"
+        self.process.mkdir()
+        self.write("self", mountinfo="22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw\n")
+        self.write("self", statm=f"99999 {10 * MIB // os.sysconf('SC_PAGE_SIZE')} 0 0 0 0 0\n")
+
+    def write(self, group: str, **files: str) -> None:
+        directory = self.directory / group
+        directory.mkdir(parents=True, exist_ok=True)
+        for name, text in files.items():
+            (directory / name).write_bytes(os.fsencode(text))
+
+    def mount(self, name: str, kind: str = "cgroup2", options: str = "rw", root: str = "/") -> None:
+        point = str(self.directory / name).replace(" ", r"\040")
+        with (self.process / "mountinfo").open("a") as file:
+            file.write(f"35 24 0:30 {root} {point} rw,nosuid shared:9 master:2 - {kind} {kind} {options}\n")
+
+    def join(self, *lines: str) -> None:
+        self.write("self", cgroup="".join(f"{line}\n" for line in lines))
+
+    def version_2(self, group: str, limit: int | str, anon: int = 0, shmem: int = 0) -> None:
+        stat = f"anon {anon}\nfile {900 * MIB}\nkernel_stack 16384\nshmem {shmem}\nanon_thp {2 * MIB}\n"
+        self.write(group, **{"memory.max": f"{limit}\n", "memory.stat": stat})
+
+    def version_1(self, group: str, limit: int, rss: int = 0, shmem: int = 0, lowest: int = 0) -> None:
+        stat = f"cache 4096\nrss 4096\nshmem 4096\nhierarchical_memory_limit {lowest or limit}\n"
+        stat += f"total_cache {900 * MIB}\ntotal_rss {rss}\ntotal_rss_huge {2 * MIB}\ntotal_shmem {shmem}\n"
+        files = {"memory.limit_in_bytes": f"{limit}\n", "memory.stat": stat, "memory.use_hierarchy": "1\n"}
+        self.write(group, **files)
+
+    def cgroups_in_mib(self) -> list[tuple[float, float]]:
+        host, *cgroups = memory_uses(self.process)
+        assert host == (HOST, 10 * MIB)
+        return [(limit / MIB, used / MIB) for limit, used in cgroups]
+
+
+@pytest.fixture
+def kernel(tmp_path: Path) -> Kernel:
+    return Kernel(tmp_path)
+
+
+def test_version_2_reports_each_enclosing_limit_without_the_page_cache(kernel: Kernel) -> None:
+    kernel.mount("fs")
+    kernel.join("0::/pods/pod/container")
+    kernel.version_2("fs/pods/pod/container", 800 * MIB, anon=100 * MIB, shmem=5 * MIB)
+    kernel.version_2("fs/pods/pod", "max", anon=200 * MIB)
+    kernel.version_2("fs/pods", 512 * MIB, anon=300 * MIB)
+    kernel.version_2("fs/pods/another", 64 * MIB)
+    assert kernel.cgroups_in_mib() == [(800, 105), (512, 300)]
+
+
+@pytest.mark.parametrize("controllers", ["memory", "cpu,memory,pids"])
+def test_version_1_reports_each_enclosing_limit_without_the_page_cache(
+    kernel: Kernel, controllers: str
+) -> None:
+    kernel.mount("unified")
+    kernel.mount("blkio", "cgroup", "rw,blkio")
+    kernel.mount("fs", "cgroup", f"rw,{controllers}")
+    kernel.join("5:blkio:/another", f"4:{controllers}:/slice/unit", "1:name=systemd:/another", "0::/another")
+    kernel.version_1("fs/slice/unit", UNLIMITED, rss=100 * MIB, lowest=512 * MIB)
+    kernel.version_1("fs/slice", 512 * MIB, rss=300 * MIB, shmem=5 * MIB)
+    kernel.version_1("fs/another", 64 * MIB)
+    kernel.version_1("fs", UNLIMITED)
+    assert kernel.cgroups_in_mib() == [(512, 305)]
+
+
+def test_a_hybrid_system_may_control_memory_with_version_2(kernel: Kernel) -> None:
+    kernel.mount("cpu", "cgroup", "rw,cpu")
+    kernel.mount("unified")
+    kernel.join("1:cpu:/", "0::/unit")
+    kernel.version_2("unified/unit", 512 * MIB, anon=100 * MIB)
+    assert kernel.cgroups_in_mib() == [(512, 100)]
+
+
+def test_a_cgroup_without_a_limit_is_not_reported(kernel: Kernel) -> None:
+    kernel.mount("fs", "cgroup", "rw,memory")
+    kernel.join("4:memory:/unit")
+    kernel.version_1("fs/unit", UNLIMITED)
+    assert kernel.cgroups_in_mib() == []
+
+
+def test_the_root_of_a_cgroup_namespace_has_a_limit(kernel: Kernel) -> None:
+    kernel.mount("fs")
+    kernel.join("0::/")
+    kernel.version_2("fs", 512 * MIB, anon=100 * MIB)
+    assert kernel.cgroups_in_mib() == [(512, 100)]
+
+
+def test_a_process_outside_its_cgroup_namespace_is_not_under_that_limit(kernel: Kernel) -> None:
+    kernel.mount("fs")
+    kernel.join("0::/../sibling")
+    kernel.version_2("fs", 512 * MIB)
+    kernel.version_2("sibling", 64 * MIB)
+    assert kernel.cgroups_in_mib() == []
+
+
+def test_a_container_may_have_its_own_cgroup_mounted_over_the_hierarchy(kernel: Kernel) -> None:
+    kernel.mount("fs", "cgroup", "rw,memory")
+    kernel.mount("fs", "cgroup", "rw,memory", root="/docker/1f")
+    kernel.mount("other", "cgroup", "rw,memory", root="/docker/2e")
+    kernel.join("4:memory:/docker/1f/unit")
+    kernel.version_1("fs/unit", 256 * MIB, rss=50 * MIB)
+    kernel.version_1("fs", 512 * MIB, rss=100 * MIB)
+    kernel.version_1("fs/docker", 64 * MIB)
+    kernel.version_1("other", 64 * MIB)
+    assert kernel.cgroups_in_mib() == [(256, 50), (512, 100)]
+
+
+def test_version_1_reveals_the_limit_of_a_hidden_parent(kernel: Kernel) -> None:
+    kernel.mount("fs", "cgroup", "rw,memory", root="/ecs/task/container")
+    kernel.join("4:memory:/ecs/task/container")
+    kernel.version_1("fs", UNLIMITED, rss=100 * MIB, lowest=512 * MIB)
+    assert kernel.cgroups_in_mib() == [(512, 100)]
+
+
+def test_a_parent_without_hierarchical_accounting_does_not_limit_its_children(kernel: Kernel) -> None:
+    kernel.mount("fs", "cgroup", "rw,memory")
+    kernel.join("4:memory:/parent/unit")
+    kernel.version_1("fs/parent/unit", 512 * MIB, rss=100 * MIB)
+    kernel.version_1("fs/parent", 64 * MIB)
+    for group in ("fs/parent", "fs/parent/unit"):
+        kernel.write(group, **{"memory.use_hierarchy": "0\n"})
+    assert kernel.cgroups_in_mib() == [(512, 100)]
+
+
+def test_names_may_contain_unusual_characters(kernel: Kernel) -> None:
+    name = "a:b \r\\x2d\udcff"
+    kernel.mount("c groups")
+    kernel.join(f"0::/{name}")
+    kernel.version_2(f"c groups/{name}", 512 * MIB, anon=100 * MIB)
+    assert kernel.cgroups_in_mib() == [(512, 100)]
+
+
+@pytest.mark.parametrize("stat", [None, "", "anon 4096\n", "anon\n\nanon many\nshmem 1 2\n\udcff"])
+def test_the_use_is_at_least_the_resident_size(kernel: Kernel, stat: str | None) -> None:
+    kernel.mount("fs")
+    kernel.join("0::/")
+    kernel.write("fs", **{"memory.max": f"{512 * MIB}\n"})
+    if stat is not None:
+        kernel.write("fs", **{"memory.stat": stat})
+    assert kernel.cgroups_in_mib() == [(512, 10)]
+
+
+@pytest.mark.parametrize("limit", ["", "-1", "0", "1 GB", "\udcff"])
+def test_malformed_files_do_not_hide_other_limits(kernel: Kernel, limit: str) -> None:
+    kernel.write("self", mountinfo="\n1 2 - cgroup2\n - cgroup2 cgroup2 rw\n")
+    kernel.mount("fs")
+    kernel.join("", "malformed", "0::/unit")
+    kernel.version_2("fs/unit", limit)
+    kernel.version_2("fs", 512 * MIB, anon=100 * MIB)
+    assert kernel.cgroups_in_mib() == [(512, 100)]
+
+
+def test_a_failed_read_and_an_old_limit_are_not_remembered(kernel: Kernel) -> None:
+    kernel.join("0::/")
+    kernel.version_2("fs", 512 * MIB)
+    (kernel.process / "mountinfo").unlink()
+    assert kernel.cgroups_in_mib() == []
+    kernel.mount("fs")
+    assert kernel.cgroups_in_mib() == [(512, 10)]
+    kernel.version_2("fs", 256 * MIB)
+    assert kernel.cgroups_in_mib() == [(256, 10)]
+
+
+def test_a_system_without_these_files_reports_the_hosts_memory(tmp_path: Path) -> None:
+    assert memory_uses(tmp_path) == [(HOST, 0)]
+
+
+def test_the_limit_of_this_process_is_the_lowest_one() -> None:
+    uses = memory_uses()
+    assert memory_limit() == min(limit for limit, _ in uses)
+    assert all(used > MIB for _, used in uses)

@@ -24,6 +24,7 @@ from coord.internal.system.resources import allow_open_files
 from coord.operating.commands.serve import EXIT_FAILED, run, serve
 from coord.operating.hooks import OperatorHooks, view_of
 from coord.operating.readers.processes import POLL_SECONDS
+from coord.server.disk.background_process import CODE_CHANGED
 from coord.server.disk.code_version import code_hash
 from coord.server.disk.writer import MemoryDisk
 from coord.server.environment import Environment
@@ -147,9 +148,7 @@ def main() -> int:
         return EXIT_FAILED
     if config is None:
         set_up()  # so that a blocked pipe cannot prevent the exit
-        print(
-            "the installed coord has changed since this server started; restart the server", file=sys.stderr
-        )
+        print(CODE_CHANGED, file=sys.stderr)
         return EXIT_FAILED
     allow_open_files()
     return run(serve_read_replica, config)

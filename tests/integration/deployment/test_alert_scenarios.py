@@ -1,4 +1,4 @@
-"""promtool plays failures and routine operations to the alerts for separate servers and for latency.
+"""promtool plays failures and routine operations to the alerts for separate servers, latency and snapshots.
 
 Each scenario lasts 30 minutes, and has the values of each series in promtool's notation.
 """
@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.needs(missing_program("prometheus
 ALERTS = Path(__file__).parents[3] / "contrib" / "prometheus" / "alerts.yml"
 SEPARATE = "the servers do not form one ensemble"
 LATENCY = "avg latency is too high"
+SNAPSHOTS = "snapshots are failing"
 SCRAPES_PER_MINUTE = 4
 SCRAPES = 30 * SCRAPES_PER_MINUTE
 
@@ -155,3 +156,34 @@ def test_a_recent_rise_of_latency_raises_an_alert(tmp_path: Path, scenario: str)
 @pytest.mark.parametrize("scenario", HEALTHY_SERVERS)
 def test_a_brief_delay_raises_no_latency_alert(tmp_path: Path, scenario: str) -> None:
     check_alert(tmp_path, LATENCY, HEALTHY_SERVERS[scenario], fires=False)
+
+
+def snapshot_errors(
+    *scrapes: int, earlier: int = 0, restart: int | None = None, job: str = "coord"
+) -> dict[str, str]:
+    """Return the series of a server whose snapshots fail at these scrapes, after `earlier` failures."""
+    values = counter(dict.fromkeys(scrapes, 1), 0, earlier, restart)
+    return {f'snapshot_error_count{{job="{job}",instance="1"}}': values}
+
+
+FAILING_SNAPSHOTS = {
+    "one failure": snapshot_errors(40),
+    "a failure each minute": snapshot_errors(*range(40, SCRAPES, 4)),
+    "a failure after a restart": snapshot_errors(60, earlier=5, restart=40),
+}
+WORKING_SNAPSHOTS = {
+    "no failure": snapshot_errors(),
+    "failures long ago": snapshot_errors(earlier=5),
+    "a restart after failures long ago": snapshot_errors(earlier=5, restart=40),
+    "a failure in another job": snapshot_errors(40, job="other"),
+}
+
+
+@pytest.mark.parametrize("scenario", FAILING_SNAPSHOTS)
+def test_a_failed_snapshot_raises_an_alert(tmp_path: Path, scenario: str) -> None:
+    check_alert(tmp_path, SNAPSHOTS, FAILING_SNAPSHOTS[scenario], fires=True)
+
+
+@pytest.mark.parametrize("scenario", WORKING_SNAPSHOTS)
+def test_working_snapshots_raise_no_alert(tmp_path: Path, scenario: str) -> None:
+    check_alert(tmp_path, SNAPSHOTS, WORKING_SNAPSHOTS[scenario], fires=False)

@@ -81,6 +81,15 @@ groups:
       summary: "A disk of {{ $labels.instance }} is almost full"
       description: "The volume of dataDir or dataLogDir of {{ $labels.instance }} is {{ $value | humanizePercentage }} full. On a full disk, the server stops serving."
 
+  - alert: snapshots are failing
+    expr: increase(snapshot_error_count{job="coord"}[1h]) > 0
+    for: 1m
+    labels:
+      severity: warning
+    annotations:
+      summary: "A snapshot of {{ $labels.instance }} has failed"
+      description: "A snapshot of {{ $labels.instance }} has failed in the last hour. Its log names the reason. After an update of coord or Python, restart the server. Otherwise check its memory limit and its disk."
+
   - alert: the archive is failing
     expr: archive_failing{job="coord"} > 0
     for: 15m

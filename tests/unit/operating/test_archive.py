@@ -14,6 +14,7 @@ from coord.operating.backups import archiver
 from coord.operating.backups.archive_files import archive, work
 from coord.operating.backups.archive_history import History
 from coord.operating.backups.archive_reader import DataNotFound, find_files, replay
+from coord.operating.commands import inspect, restore
 from coord.operating.hooks import view_of
 from coord.operating.monitoring.metrics import storage_metrics_of
 from coord.replica.log_rolling import LogRolling
@@ -163,6 +164,69 @@ def test_a_failed_update_does_not_hide_a_gap_from_the_next(tmp_path: Path) -> No
     assert sessions_at(directory, 4) == 4
 
 
+def archive_with_a_gap(tmp_path: Path) -> Path:
+    """Return an archive that lacks the zxids 4 to 6, and has the snapshots 3, 6 and 15."""
+    disk = Disk(tmp_path)
+    directory = tmp_path / "archive"
+    archive(directory, disk.snapshots, disk.write(1), 0)
+    disk.write(4)
+    archive(directory, disk.snapshots, purge_log(disk, 6), 0)
+    return directory
+
+
+def corrupt(file: Path) -> None:
+    data = bytearray(file.read_bytes())
+    data[len(data) // 2] ^= 1
+    file.write_bytes(data)
+
+
+@pytest.mark.parametrize("point", ["0x5", "1970-01-01 00:00:05+00:00"])
+def test_restore_names_a_gap_and_what_it_can_restore(tmp_path: Path, capsys, point: str) -> None:
+    directory = archive_with_a_gap(tmp_path)
+    config = tmp_path / "zoo.cfg"
+    config.write_text(f"dataDir={tmp_path / 'restored'}\nclientPort=2181\n")
+    assert restore.main([str(directory), str(config), "--until", point]) == 1
+    error = capsys.readouterr().err
+    assert "has a gap: the entries after zxid 0x3, up to 0x6, are missing" in error
+    assert "restore zxid 0x3, or the snapshot at zxid 0x6 and the log after it" in error
+    assert "damaged" not in error.replace(str(tmp_path), "")
+    assert [sessions_at(directory, zxid) for zxid in (3, 6, 7)] == [3, 6, 7]
+
+
+def test_a_corrupt_snapshot_is_not_offered_after_a_gap(tmp_path: Path) -> None:
+    directory = archive_with_a_gap(tmp_path)
+    corrupt(directory / "snapshot.0000000000000006")
+    with pytest.raises(StorageDamaged, match="restore zxid 0x3, or the snapshot at zxid 0xf "):
+        sessions_at(directory, 7)
+    corrupt(directory / "snapshot.000000000000000f")
+    with pytest.raises(StorageDamaged, match="restore zxid 0x3, but no later one"):
+        sessions_at(directory, 7)
+
+
+def test_inspect_reports_a_gap_and_continues(tmp_path: Path, capsys) -> None:
+    assert inspect.main([str(archive_with_a_gap(tmp_path)), "--log"]) == 1
+    before, after = capsys.readouterr().out.split("GAP: ")
+    assert len(before.splitlines()) == 3
+    assert len(after.splitlines()) == 1 + 9
+    assert "damaged" not in after.lower()
+
+
+def test_entries_that_are_lost_to_corruption_are_reported_as_damage(tmp_path: Path) -> None:
+    disk = Disk(tmp_path)
+    directory = tmp_path / "archive"
+    archive(directory, disk.snapshots, disk.write(4), 0)
+    corrupt(directory / "log.0000000000000004")
+    with pytest.raises(StorageDamaged, match=r"log\.0000000000000004 is damaged"):
+        sessions_at(directory, 8)
+
+
+def test_a_gap_in_a_data_directory_is_damage(tmp_path: Path) -> None:
+    disk = Disk(tmp_path)
+    disk.write(3)[1].unlink()
+    with pytest.raises(StorageDamaged, match="is damaged"):
+        sessions_at(tmp_path, 5)
+
+
 def test_segments_that_are_purged_while_the_archive_is_written(tmp_path: Path) -> None:
     """That is harmless if they are already archived. Otherwise, the next snapshot closes the gap."""
     disk, directory = Disk(tmp_path), tmp_path / "archive"
@@ -175,7 +239,7 @@ def test_segments_that_are_purged_while_the_archive_is_written(tmp_path: Path) -
     delete_large_files(closed[1:5])
     assert archive(directory, disk.snapshots, closed, 12) == 18
     assert [sessions_at(directory, zxid) for zxid in range(15, 19)] == [15, 16, 17, 18]
-    with pytest.raises(StorageDamaged, match="follows zxid 0xf"):
+    with pytest.raises(StorageDamaged, match="after zxid 0xc, up to 0xf, are missing"):
         sessions_at(directory, 14)
 
 

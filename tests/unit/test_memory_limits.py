@@ -134,6 +134,14 @@ def test_version_1_reveals_the_limit_of_a_hidden_parent(kernel: Kernel) -> None:
     assert kernel.cgroups_in_mib() == [(512, 100)]
 
 
+def test_the_costly_statistics_of_the_true_root_are_not_used(kernel: Kernel) -> None:
+    kernel.mount("fs", "cgroup", "rw,memory")
+    kernel.join("4:memory:/")
+    kernel.version_1("fs", UNLIMITED, lowest=512 * MIB)
+    kernel.write("fs", **{"cgroup.sane_behavior": "0\n"})
+    assert kernel.cgroups_in_mib() == []
+
+
 def test_a_parent_without_hierarchical_accounting_does_not_limit_its_children(kernel: Kernel) -> None:
     kernel.mount("fs", "cgroup", "rw,memory")
     kernel.join("4:memory:/parent/unit")

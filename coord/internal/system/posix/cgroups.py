@@ -58,7 +58,7 @@ def _version_1_uses(directories: list[Path]) -> Iterator[tuple[int, int]]:
 
 
 def _is_true_root(directory: Path) -> bool:
-    return os.path.exists(directory / "release_agent")
+    return bool(_read(directory / "cgroup.sane_behavior"))  # Only the root has this file.
 
 
 def _directories(process: Path, file_system: str, group: Path) -> list[Path]:

@@ -7,7 +7,8 @@ recovers from the disk as a new process would. A member also waits for a log vol
 
 The server is restarted without that test if it raises `RestartRequired`, for example because its disk was
 restored from a backup, or if it finds corrupt data that other members can replace. If that does not help,
-further restarts use a backoff.
+further restarts use a backoff. The restart that loads the leader's snapshot (`SnapshotSaved`) has none,
+because the member would fall behind again meanwhile.
 
 Any other error ends the process, as does a storage error that needs an operator: no other member votes, the
 directories are misconfigured, or startup could not repair the damage.
@@ -19,6 +20,7 @@ import logging
 import os
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from enum import Enum, auto
 from itertools import repeat
 from pathlib import Path
 from typing import Final
@@ -32,6 +34,7 @@ from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.server.backoff import Backoff
 from coord.server.disk.free_space import free_bytes, reclaim_space
 from coord.server.disk.log_volume import LogVolumeWaiter
+from coord.server.disk.received_chunks import SnapshotSaved
 from coord.server.disk.saved_membership import NewerMembership
 from coord.server.environment import Environment
 from coord.server.garbage_collector import collect_everything, tuned_collector
@@ -65,6 +68,14 @@ PROBE_BYTES: Final = 16 * 1024 * 1024
 
 _CONFIGURATION_ERRORS: Final = (PermissionError, FileExistsError, NotADirectoryError, IsADirectoryError)
 """The errors that indicate a wrong configuration, not a failing disk."""
+
+
+class _Ending(Enum):
+    """Why a server has stopped."""
+
+    DISK_FAILED = auto()
+    SNAPSHOT_SAVED = auto()
+    OTHER = auto()
 
 
 class Supervisor:
@@ -107,21 +118,23 @@ class Supervisor:
             if self.config.is_ensemble:
                 await self._log_volume.wait(self.config)
             began = trio.current_time()
-            disk_failed = await self._serve()
+            ending = await self._serve()
             collect_everything()  # the old state is large, and the new one needs the memory
             if trio.current_time() - began > STEADY_SECONDS:
                 steady = True
                 self._backoff.reset()
-            if disk_failed:
+            if ending is _Ending.SNAPSHOT_SAVED:
+                continue
+            if ending is _Ending.DISK_FAILED:
                 await self._wait_for_disk()
             elif not steady:  # the previous restart did not help
                 await self._backoff.pause()
             steady = False
 
-    async def _serve(self) -> bool:
-        """Run a server until it fails in a way that a restart can fix. Return whether its disk has failed."""
-        disk_failed = False
-        self._server = server = Server(self.config, self._environment, self._make_hooks())
+    async def _serve(self) -> _Ending:
+        """Run a server until it stops in a way that a restart can fix."""
+        ending = _Ending.OTHER
+        self._server = server = Server(self.config, self._environment, self._make_hooks(), is_supervised=True)
         peer: Peer | None = None
         try:
             with tuned_collector() as loaded:
@@ -138,16 +151,22 @@ class Supervisor:
             reasons = leaf_exceptions(group)
             if not all(self._restart_can_fix(reason, started=peer is not None) for reason in reasons):
                 raise
-            disk_failed = any(isinstance(reason, StorageFailed) for reason in reasons)
+            if any(isinstance(reason, StorageFailed) for reason in reasons):
+                ending = _Ending.DISK_FAILED
+            elif all(isinstance(reason, SnapshotSaved) for reason in reasons):
+                ending = _Ending.SNAPSHOT_SAVED
             for reason in reasons:
                 if isinstance(reason, NewerMembership):
                     self.config = replace(self.config, kept_members=reason.members)
-            message = _DISK_FAILED_MESSAGE if disk_failed else "this member is restarting"
+            message = _DISK_FAILED_MESSAGE if ending is _Ending.DISK_FAILED else "this member is restarting"
+            level = logging.INFO if ending is _Ending.SNAPSHOT_SAVED else logging.ERROR
             for reason in reasons:  # log only text: the exception would keep the old server in memory
-                log.error(message, extra=fields(reason=str(reason)))
+                log.log(level, message, extra=fields(reason=str(reason)))
         finally:
             self._server = None
-        return disk_failed
+        if server.has_recovered:
+            server.release_state()
+        return ending
 
     def _restart_can_fix(self, reason: BaseException, *, started: bool) -> bool:
         """Whether a restart, now or later, can fix the error. `started` is False for a startup error."""

@@ -18,6 +18,7 @@ from typing import Final
 from zlib import crc32
 
 from coord.errors import ErrorCode, ProtocolError
+from coord.limits import ZNODE_BYTES
 from coord.state import snapshot_codec
 from coord.state.acl import OPTIONAL_SCHEMES
 from coord.state.feature_levels import (
@@ -98,6 +99,11 @@ class Machine:
     def digest(self) -> int:
         """A 64-bit checksum of all znodes, which every snapshot contains."""
         return self.tree.digest
+
+    @property
+    def estimated_bytes(self) -> int:
+        """The memory that a copy of this state needs."""
+        return self.tree.data_bytes + ZNODE_BYTES * len(self.tree.nodes)
 
     @property
     def ensemble(self) -> str:
@@ -260,8 +266,9 @@ def ensemble_of(secret: bytes) -> str:
     return blake2b(secret, digest_size=8, person=b"coord ensemble").hexdigest() if secret else ""
 
 
-def members_in(chunks: Sequence[bytes]) -> str:
-    """Return `Machine.members` from a snapshot without restoring it; "" at feature level 1."""
+def members_in(chunks: Iterable[bytes]) -> str:
+    """Return `Machine.members` from a snapshot without restoring it; "" at feature level 1. This reads
+    `chunks` twice."""
     data = snapshot_codec.data_of(CONFIG, chunks) if snapshot_codec.feature_level_of(chunks) > 1 else b""
     return data.decode(errors="replace")
 

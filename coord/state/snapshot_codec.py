@@ -9,7 +9,7 @@ the order of the znodes that use them. The storage layer adds the file format an
   enabled authentication schemes. Format 5 adds ``[whether new sessions get the password that ZooKeeper would
   compute, [ids of the sessions that have one]]``. The format written is the feature level, capped at
   `FORMAT`, so that older versions can read the snapshot for as long as possible.
-- The next chunks each have up to `_NODES_PER_CHUNK` znodes or `SNAPSHOT_CHUNK_BYTES` of data. They are sorted
+- The next chunks each have up to `NODES_PER_CHUNK` znodes or `SNAPSHOT_CHUNK_BYTES` of data. They are sorted
   by path, so parents precede their children. Each znode is a *row*: ``[path, data, ACL index, czxid, mzxid,
   ctime, mtime, version, aversion, owner, creates, pzxid, lifetime]``. `owner` is the ephemeral owner,
   `creates` counts the children ever created, and `lifetime` is the TTL in ms, 0 for a container, or null.
@@ -39,7 +39,7 @@ from coord.wire.paths import ROOT, parent_of
 from coord.wire.records import ACL, Id
 
 FORMAT: Final = 5
-_NODES_PER_CHUNK = 1000
+NODES_PER_CHUNK: Final = 1000
 
 # fmt: off
 DECODE_ERRORS = (
@@ -102,30 +102,63 @@ def dump(tree: Tree, sessions: Sessions, secret: bytes, zxid: int, level: int) -
         acl = tree.nodes[path].acl
         if acl not in numbers:
             numbers[acl] = len(numbers)
-    table = encode_acls(acl.entries for acl in numbers)
-    header = [zxid, secret, tree.ttl_enabled, [list(item) for item in sorted(sessions.items())], table]
-    passwords = [sessions.zookeeper_passwords, sorted(sessions.with_zookeeper_password)]
-    extensions = [level, tree.quotas_enforced, sorted(tree.acls.enabled_schemes), passwords][: level - 1]
-    yield cbor2.dumps([1 + len(extensions), *header, *extensions])
-    rows: list[list[Any]] = []
-    size = 0
-    for path in paths:
-        rows.append(_row(tree, path, numbers))
-        size += len(tree.nodes[path].data or b"")
-        if len(rows) == _NODES_PER_CHUNK or size >= SNAPSHOT_CHUNK_BYTES:
-            yield cbor2.dumps(rows)
-            rows, size = [], 0
-    if rows:
-        yield cbor2.dumps(rows)
-    yield cbor2.dumps([len(paths), tree.digest])
+    yield encode_header(header_of(tree, sessions, secret, zxid, level), numbers)
+    nodes = map(tree.nodes.__getitem__, paths)
+    yield from encode_rows(
+        row_of(path, node, numbers[node.acl], tree.lifetimes.get(path))
+        for path, node in zip(paths, nodes, strict=True)
+    )
+    yield encode_trailer(len(paths), tree.digest)
 
 
-def _row(tree: Tree, path: str, numbers: dict[AccessList, int]) -> list[Any]:
-    node = tree.nodes[path]
+def header_of(tree: Tree, sessions: Sessions, secret: bytes, zxid: int, level: int) -> Header:
+    """Return a header without ACLs, which later changes of the state do not affect."""
+    return Header(
+        zxid=zxid,
+        secret=secret,
+        ttl_enabled=tree.ttl_enabled,
+        sessions=sorted(sessions.items()),
+        acls=[],
+        feature_level=level,
+        quotas_enforced=tree.quotas_enforced,
+        enabled_schemes=sorted(tree.acls.enabled_schemes),
+        zookeeper_passwords=(sessions.zookeeper_passwords, sorted(sessions.with_zookeeper_password)),
+    )
+
+
+def encode_header(header: Header, acls: Iterable[AccessList]) -> bytes:
+    table = encode_acls(acl.entries for acl in acls)
+    first_format = [header.zxid, header.secret, header.ttl_enabled, header.sessions, table]
+    level = header.feature_level
+    later_formats = [level, header.quotas_enforced, header.enabled_schemes, header.zookeeper_passwords]
+    extensions = later_formats[: level - 1]
+    return cbor2.dumps([1 + len(extensions), *first_format, *extensions])
+
+
+def row_of(path: str, node: Node, acl_number: int, lifetime: int | None) -> list[Any]:
     return [
-        path, node.data, numbers[node.acl], node.czxid, node.mzxid, node.ctime, node.mtime,
-        node.version, node.aversion, node.owner, node.creates, node.pzxid, tree.lifetimes.get(path),
+        path, node.data, acl_number, node.czxid, node.mzxid, node.ctime, node.mtime,
+        node.version, node.aversion, node.owner, node.creates, node.pzxid, lifetime,
     ]  # fmt: skip
+
+
+def encode_rows(rows: Iterable[list[Any]]) -> Iterator[bytes]:
+    """Yield the chunks of these rows. No row is read before the previous chunk has been consumed."""
+    collected: list[list[Any]] = []
+    size = 0
+    for row in rows:
+        collected.append(row)
+        size += len(row[1] or b"")
+        if len(collected) == NODES_PER_CHUNK or size >= SNAPSHOT_CHUNK_BYTES:
+            yield cbor2.dumps(collected)
+            collected = []
+            size = 0
+    if collected:
+        yield cbor2.dumps(collected)
+
+
+def encode_trailer(znodes: int, digest: int) -> bytes:
+    return cbor2.dumps([znodes, digest])
 
 
 def load(chunks: Iterable[bytes]) -> State:
@@ -164,10 +197,10 @@ def _load(chunks: Iterable[bytes]) -> State:
     return tree, sessions, header.secret, header.zxid, header.feature_level
 
 
-def feature_level_of(chunks: Sequence[bytes]) -> int:
+def feature_level_of(chunks: Iterable[bytes]) -> int:
     """Return a snapshot's feature level without loading it. Raises `ProtocolError`."""
     try:
-        header = cbor2.loads(chunks[0])
+        header = cbor2.loads(next(iter(chunks), b""))
         return int(header[6]) if header[0] > 1 else 1
     except DECODE_ERRORS as error:
         raise ProtocolError(f"invalid snapshot contents: {error}") from None
@@ -335,9 +368,13 @@ class SnapshotScanner:
         self.znodes += len(znodes)
         return znodes
 
+    @property
+    def digest(self) -> int:
+        return self._digest & DIGEST_MASK
+
     def finish(self) -> None:
         """Check the number and the digest of the znodes against the trailer."""
-        actual = [self.znodes, self._digest & DIGEST_MASK]
+        actual = [self.znodes, self.digest]
         if self._end != actual:
             raise ProtocolError(f"the snapshot's trailer says {self._end}, but its znodes give {actual}")
 

@@ -4,7 +4,7 @@ The tree validates nothing: the operations in `writes` check paths, permissions 
 
 - `fingerprint` is the sum of all nodes' hashes modulo 2**96, and `digest` is its lower 64 bits. A node is
   subtracted from the sum before it changes, and added again when the fingerprint is next needed. A node that
-  changes often is therefore rarely hashed.
+  changes often is therefore rarely hashed. Whatever subtracts a node first reports it to `before_change`.
 - Every change to a znode or its children invalidates the cached replies about it, and updates the usage of
   any quotas that cover it.
 - Between `begin` and `commit` or `rollback`, every change appends its inverse to an undo log. The operations
@@ -13,7 +13,7 @@ The tree validates nothing: the operations in `writes` check paths, permissions 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from itertools import chain, islice, repeat
 from typing import Any, Final
 
@@ -123,6 +123,9 @@ class Tree:
         self._quota_parent = Node(None, self.acls.intern(OPEN_UNSAFE), 0, 0, 0)
         self._fingerprint = 0
         self._unhashed: dict[str, None] = {}  # paths of nodes that are not in the fingerprint
+        self.before_change: list[Callable[[str], None]] = []
+        """Each function gets the path of a znode before its first change since `fingerprint` was read, and
+        possibly before later ones."""
         self.data_bytes = 0
         """The total size of all paths and data (`approximate_data_size` in `mntr`)."""
         self.step = STEP
@@ -262,6 +265,10 @@ class Tree:
         nodes = self.nodes
         unhashed = self._unhashed
         cached = self.response_cache.requests
+        for report in self.before_change:
+            for path in paths:
+                report(path)
+                report(parent_of(path))
         self._fingerprint -= sum_of_hashes(
             [path for path in paths if path not in unhashed], nodes, self.lifetimes
         )
@@ -344,6 +351,15 @@ class Tree:
         self._quota_parent = self.nodes.get(QUOTA, self._quota_parent)
         for path in self._paths_from(QUOTA):
             self._count_if_limits(path)
+
+    def discard_znodes(self) -> None:
+        """Free all znodes but the built-in ones. Only these may be read afterwards."""
+        built_in = {path: self.nodes[path] for path in BUILT_IN}
+        for node in built_in.values():
+            node.children = None
+        for index in (self.nodes, self.ephemerals, self.lifetimes, self._indexed, self.response_cache):
+            index.clear()
+        self.nodes.update(built_in)
 
     # -- the undo log ----------------------------------------------------------------------------------
 
@@ -464,6 +480,8 @@ class Tree:
     def _subtract_hash(self, path: str, node: Node) -> None:
         """Take `node` out of the fingerprint, before it changes or is deleted."""
         if path not in self._unhashed:
+            for report in self.before_change:
+                report(path)
             self._fingerprint -= hash_of(path, node, self.lifetimes.get(path))
             self._hash_later(path)
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from datetime import datetime
 from pathlib import Path
 from struct import Struct
@@ -34,6 +34,7 @@ _CHUNK_BYTES_MAX = 256 * 1024 * 1024
 """A larger chunk is treated as corrupt, so that a malicious file cannot exhaust the memory."""
 _COMPRESSION = 1
 """zlib's fastest level. Level 6 takes four times as long, and saves only a tenth more."""
+_BYTES_PER_STEP = 128 * 1024  # Compressing them takes a few milliseconds.
 
 
 class BackupHeader(NamedTuple):
@@ -71,15 +72,30 @@ class BackupHeader(NamedTuple):
 
 
 def encode(header: BackupHeader, chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the file's parts. An empty one marks the end of a step without output, also in `chunks`."""
     line = header.encode()
     yield line
     crc = zlib.crc32(line)
     for chunk in chunks:
-        compressed = zlib.compress(chunk, _COMPRESSION)
-        crc = zlib.crc32(compressed, crc)
-        yield _CHUNK.pack(len(compressed), crc)
-        yield compressed
+        if not chunk:
+            yield b""
+            continue
+        pieces = yield from _compress(chunk)
+        for piece in pieces:
+            crc = zlib.crc32(piece, crc)
+        yield _CHUNK.pack(sum(map(len, pieces)), crc)
+        yield from pieces
     yield _CHUNK.pack(0, _final_crc(crc))
+
+
+def _compress(chunk: bytes) -> Generator[bytes, None, list[bytes]]:
+    """Return the pieces of the compressed chunk, and yield b"" after each step."""
+    compressor = zlib.compressobj(_COMPRESSION)
+    pieces = []
+    for begin in range(0, len(chunk), _BYTES_PER_STEP):
+        pieces.append(compressor.compress(chunk[begin : begin + _BYTES_PER_STEP]))
+        yield b""
+    return [*pieces, compressor.flush()]
 
 
 def _final_crc(crc: int) -> int:

@@ -29,6 +29,7 @@ the link breaks.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import IntEnum
 
 from coord.wire.quick_dataclass import QuickDataclass
@@ -125,7 +126,7 @@ class Install(LinkMessage, frozen=True):
     """A complete snapshot of the state at `zxid`."""
 
     zxid: int
-    chunks: tuple[bytes, ...]
+    chunks: Iterable[bytes]  # can be iterated repeatedly
 
 
 class Append(LinkMessage, frozen=True):

@@ -18,7 +18,7 @@ UNIT_TESTS = """
 import os, subprocess
 import pytest, trio
 from coord.server.disk.background_process import ProcessFailed, run_module
-from coord.server.disk.forked_process import ForkedProcess
+from coord.server.disk.forked_process import ForkedStream
 
 @pytest.fixture(scope="module")
 def process():
@@ -40,7 +40,13 @@ def test_no_process():
     pass
 
 def test_background_fork():
-    assert trio.run(ForkedProcess(lambda: 1).result) == 1
+    async def read():
+        stream = ForkedStream(lambda: [b"1"])
+        data = await stream.receive()
+        await stream.aclose()
+        return data
+
+    assert trio.run(read) == b"1"
 
 def test_background_module():
     with pytest.raises(ProcessFailed, match="KeyError"):

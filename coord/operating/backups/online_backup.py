@@ -2,7 +2,8 @@
 
 `Backups` produces the stream, which is a complete file in the format of `storage.backup_file`. A forked child
 process encodes and compresses its copy of the state, and pauses while nobody reads. If the server shares its
-process with a program (as in `coord.testing`), it cannot fork, and blocks while it encodes the whole backup.
+process with a program (as in `coord.testing`), or lacks the memory for a fork, it encodes a frozen state
+itself, between its other work.
 
 `ClientBackups` serves the stream over the client protocol (`Op.BACKUP`), one chunk per request.
 """
@@ -11,7 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
@@ -24,6 +25,8 @@ from coord.replica.interfaces import ConnectionPhase
 from coord.replica.replica import Replica
 from coord.server.disk.code_version import installed_version
 from coord.server.disk.forked_process import ForkedStream
+from coord.server.disk.spare_memory import SpareMemory
+from coord.server.disk.state_saver import TimeSlices, wait_until_consistent
 from coord.state import snapshot_codec
 from coord.state.machine import Machine
 from coord.state.refused import Refused
@@ -38,10 +41,7 @@ log = logging.getLogger("coord.server")
 LOCK_TIMEOUT_SECONDS: Final = 5.0
 """How long a backup waits for the previous one, which may be about to finish."""
 BACKUP_SECONDS: Final = 3600.0
-"""The timeout of a backup. The longer it runs, the more memory pages the server has to copy on write."""
-
-CONSISTENCY_POLL_SECONDS: Final = 0.01
-"""The interval between checks whether a large log entry has been applied completely."""
+"""The timeout of a backup. The longer it runs, the more memory the server has to copy on write."""
 
 
 class BackupInProgress(CoordError):
@@ -51,9 +51,9 @@ class BackupInProgress(CoordError):
 
 
 class Backup:
-    """An async iterator over the bytes of one backup. Raises `ProcessFailed`."""
+    """An async iterator over the bytes of one backup. Raises `ProcessFailed` or `EncodingFailed`."""
 
-    def __init__(self, header: BackupHeader, source: ForkedStream | list[bytes]) -> None:
+    def __init__(self, header: BackupHeader, source: ForkedStream | TimeSlices) -> None:
         self.header = header
         self._source = source
 
@@ -65,8 +65,7 @@ class Backup:
         if isinstance(source, ForkedStream):
             data = await source.receive()
         else:
-            await trio.lowlevel.checkpoint()
-            data = source.pop(0) if source else b""
+            data = b"".join(await source.receive())
         if not data:
             raise StopAsyncIteration
         return data
@@ -75,10 +74,11 @@ class Backup:
 class Backups:
     """Makes the backups of one server, one at a time."""
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: Replica, memory: SpareMemory) -> None:
         self.may_fork = False
         """Whether the server has the process to itself."""
         self._replica = replica
+        self._memory = memory
         self._lock = trio.Semaphore(1, max_value=1)
 
     @property
@@ -98,26 +98,25 @@ class Backups:
             raise BackupInProgress
         try:
             with trio.fail_after(BACKUP_SECONDS):
-                await self._wait_until_consistent()
-                # There is no checkpoint before the fork, so the header describes exactly this state.
-                header = self._header()
-                parts = partial(_parts, self._replica.machine, header)
-                if not self.may_fork:
-                    yield Backup(header, list(parts()))
-                    return
-                forked = ForkedStream(parts)
-                try:
-                    yield Backup(header, forked)
-                finally:
-                    await forked.aclose()
+                await wait_until_consistent(self._replica)
+                async with self._start() as backup:
+                    yield backup
         finally:
             self._lock.release()
 
-    async def _wait_until_consistent(self) -> None:
-        """Wait until no large log entry is partly applied. The pause keeps the next one from starting."""
-        with self._replica.pause_applying():
-            while not self._replica.is_consistent:  # noqa: ASYNC110 - the wait is rare and short
-                await trio.sleep(CONSISTENCY_POLL_SECONDS)
+    @asynccontextmanager
+    async def _start(self) -> AsyncIterator[Backup]:
+        """This has no checkpoint before it forks or freezes, so the header describes exactly that state."""
+        machine = self._replica.machine
+        header = self._header()
+        reservation = self._memory.reserve_for_child(machine.estimated_bytes)
+        with reservation if self.may_fork else nullcontext(False) as fits:
+            if fits:
+                async with aclosing(ForkedStream(partial(_parts, machine, header))) as forked:
+                    yield Backup(header, forked)
+            else:
+                with self._memory.freeze(machine) as frozen:
+                    yield Backup(header, TimeSlices(encode(header, frozen.steps(with_secret=False))))
 
     def _header(self) -> BackupHeader:
         machine, wall_ms = self._replica.machine, self._replica.wall_ms

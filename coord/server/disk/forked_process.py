@@ -1,4 +1,4 @@
-"""Runs slow work in a low-priority fork of the server, which sees the state as of that moment.
+"""Streams bytes from a low-priority fork of the server, which sees the state as of that moment.
 
 The child has none of the server's threads, and immediately closes the inherited sockets, directory locks and
 standard streams. Fork only if the process runs nothing but the server. An application that embeds the server
@@ -8,54 +8,24 @@ may hold resources that coord does not know about. Callers must also check `CAN_
 from __future__ import annotations
 
 import gc
-import json
 import os
 import signal
 import warnings
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from functools import partial
-from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import trio
 
-from coord.internal.system.posix.processes import close_descriptors_except
+from coord.internal.system.posix.processes import close_descriptors_except, volunteer_for_oom_kill
 from coord.server.disk.background_process import ProcessFailed, require_spare_descriptors
 from coord.server.threads import in_thread, start_in_thread
 
-FORK_NICENESS: Final = 5
-"""Below the server's priority, but not the lowest, because a follower may be waiting for the result."""
-
-STREAM_NICENESS: Final = 10
-"""The priority of a `ForkedStream`, which no member waits for."""
+NICENESS: Final = 10
+"""Below the server's priority, but not the lowest, because a client is waiting for the stream."""
 
 PIPE_BYTES: Final = 64 * 1024
 """The capacity of a pipe."""
-
-
-class ForkedProcess:
-    """Runs a function in a fork of the server. The constructor forks at once."""
-
-    def __init__(self, work: Callable[[], object]) -> None:
-        """The result of `work` must be serializable as JSON. Raises `ProcessFailed` if the fork fails."""
-        self.pid, self._reading = _fork(partial(_send_result, work))
-
-    async def result(self) -> Any:
-        """Return the result of `work`. Raises `ProcessFailed`. Cancellation kills the child."""
-        output = b""
-        async with trio.lowlevel.FdStream(self._reading) as stream:
-            try:
-                async for data in stream:
-                    output += data
-            finally:
-                _kill(self.pid)
-        if not output:
-            raise ProcessFailed("the child process was killed")
-        result, failure = json.loads(output)
-        if failure is not None:
-            raise ProcessFailed(failure)
-        return result
 
 
 class ForkedStream:
@@ -120,26 +90,16 @@ def _kill(pid: int) -> None:
     start_in_thread(os.waitpid, pid, 0)
 
 
-def _send_result(work: Callable[[], object], writing: int) -> None:
-    """The body of a `ForkedProcess`."""
-    try:
-        _detach_child(writing)
-        output = json.dumps([work(), None])
-    except BaseException as error:
-        output = json.dumps([None, str(error) or type(error).__name__])
-    os.write(writing, output.encode())
-
-
 def _send_stream(parts: Callable[[], Iterable[bytes]], writing: int) -> None:
     """The body of a `ForkedStream`."""
     _detach_child(writing)
-    os.nice(STREAM_NICENESS - FORK_NICENESS)
     with open(writing, "wb", PIPE_BYTES, closefd=False) as pipe:
         pipe.writelines(parts())
 
 
 def _detach_child(writing: int) -> None:
     """Reset the signal handlers, close all descriptors but `writing`, and lower the priority."""
+    volunteer_for_oom_kill()
     signal.set_wakeup_fd(-1)
     for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         if signal.getsignal(signal_number) is not signal.SIG_IGN:
@@ -149,6 +109,4 @@ def _detach_child(writing: int) -> None:
         if os.open(os.devnull, os.O_RDWR) != stream:
             raise AssertionError("standard streams are not free")
     gc.disable()
-    os.nice(FORK_NICENESS)
-    with suppress(OSError):  # if memory runs out, this process is killed first, not the server
-        Path("/proc/self/oom_score_adj").write_text("1000")
+    os.nice(NICENESS)

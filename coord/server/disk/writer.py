@@ -44,6 +44,7 @@ from coord.replica import iteration
 from coord.replica.stats import ServerStats
 from coord.server.disk.disk_monitor import DiskActivity, DiskMonitor
 from coord.server.disk.free_space import FreeSpace
+from coord.server.disk.received_chunks import SnapshotSaved, SpooledChunks
 from coord.server.threads import in_thread, start_in_thread
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
@@ -154,12 +155,22 @@ def write_task(
 def _install(
     log: Log | MemoryLog, directory: Path | None, snapshot: Install, activity: DiskActivity
 ) -> Machine:
-    """Replace the log with the leader's snapshot, and return the snapshot's state."""
-    machine = Machine.restore(activity.with_progress(snapshot.chunks))
-    # The snapshot must be durable before the log that it replaces is cleared (ZOOKEEPER-2872).
+    """Replace the log with the leader's snapshot, and return the snapshot's state. Raises `SnapshotSaved`
+    instead if that state does not fit into memory.
+
+    The snapshot must be durable before the log that it replaces is cleared (ZOOKEEPER-2872).
+    """
+    chunks = snapshot.chunks
+    if isinstance(chunks, SpooledChunks):
+        assert directory is not None
+        chunks.save(snapshot.zxid, activity.with_progress)
+        metadata_files.save_extent(directory, snapshot.zxid)
+        log.clear(snapshot.zxid)
+        chunks.purge_older()
+        raise SnapshotSaved
+    machine = Machine.restore(activity.with_progress(chunks))
     if directory is not None:
-        chunks = activity.with_progress(snapshot.chunks)
-        snapshots.save(directory / SNAPSHOT_DIR, machine.zxid, machine.digest, chunks)
+        snapshots.save(directory / SNAPSHOT_DIR, machine.zxid, machine.digest, activity.with_progress(chunks))
         metadata_files.save_extent(directory, machine.zxid)
     log.clear(snapshot.zxid)
     return machine
@@ -330,7 +341,7 @@ class ThreadedDisk:
         self._sync_deadline = 0.0  # for the deferred sync, if there is one
         self._stats = stats or ServerStats()
         self.monitor = DiskMonitor()
-        self.free_space = FreeSpace(directory / SNAPSHOT_DIR, log.directory)
+        self.free_space = FreeSpace(directory / SNAPSHOT_DIR, log.directory, last_zxid=lambda: log.last_zxid)
 
     @property
     def has_capacity(self) -> bool:

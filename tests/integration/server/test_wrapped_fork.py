@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.posix("forks the server, which Windo
 PROGRAM = """
 import os, trio
 from coord.server.disk.background_process import ProcessFailed
-from coord.server.disk.forked_process import ForkedProcess
+from coord.server.disk.forked_process import ForkedStream
 
 def fork(real=os.fork):
     reading, writing = os.pipe()
@@ -28,7 +28,7 @@ def fork(real=os.fork):
 
 async def main():
     try:
-        os.write(1, b"%d " % await ForkedProcess(lambda: 1).result())
+        os.write(1, await ForkedStream(lambda: [b"1 "]).receive())
     except ProcessFailed:
         os.write(1, b"failed ")
     finally:

@@ -8,9 +8,10 @@ from typing import IO, Any
 
 import pytest
 
+from coord.replica.log_rolling import memory_for_log
 from coord.server.disk.history_reader import PIECE_BYTES, HistoryReader
 from coord.storage import snapshots
-from coord.storage.files import StorageDamaged, delete_files
+from coord.storage.files import StorageDamaged, delete_files, total_size
 from coord.storage.log import Log
 from coord.storage.segments import segment_paths
 from coord.wire.peer_codec import FROM_LEADERS, Message, MessageReader
@@ -214,3 +215,51 @@ def test_the_log_before_a_snapshot_may_be_gone_at_any_moment(tmp_path: Path, log
         path.write_bytes(b"being deleted")
     assert said(history(tmp_path, 25)) == appends(26, 30)
     assert said(history(tmp_path, FROM_A_SNAPSHOT)) == [Install(25, CHUNKS), *appends(26, 30)]
+
+
+# -- a follower with little memory --------------------------------------------------------------------------
+
+
+def history_with_room(directory: Path, after: int, room: float, until: int = 30) -> list[Message]:
+    fetch = Fetch(LINK, after, until)
+    return said(HistoryReader(directory / "log", directory / "snapshots", fetch, room, last_zxid=30))
+
+
+def memory_for_all(directory: Path) -> float:
+    return memory_for_log(total_size(segment_paths(directory / "log")), 30)
+
+
+def test_a_snapshot_replaces_the_log_only_if_that_would_not_fit(tmp_path: Path, log: Log) -> None:
+    save(tmp_path, 20)
+    needed = memory_for_all(tmp_path)
+    assert history_with_room(tmp_path, 0, needed) == appends(1, 30)
+    assert history_with_room(tmp_path, 0, needed - 1) == [Install(20, CHUNKS), *appends(21, 30)]
+    assert history_with_room(tmp_path, 5, needed - 1) == appends(6, 30), "only the missed part counts"
+
+
+def test_the_entries_that_follow_from_memory_count_too(tmp_path: Path, log: Log) -> None:
+    save(tmp_path, 10)
+    assert history_with_room(tmp_path, 0, memory_for_all(tmp_path) - 1, until=10) == [Install(10, CHUNKS)]
+
+
+@pytest.mark.parametrize("after", [20, 25])
+def test_a_snapshot_that_is_not_newer_than_the_follower_is_not_sent(
+    tmp_path: Path, log: Log, after: int
+) -> None:
+    save(tmp_path, 20)
+    assert history_with_room(tmp_path, after, 0) == appends(after + 1, 30)
+
+
+def test_without_an_intact_snapshot_the_log_is_sent_even_if_it_may_not_fit(tmp_path: Path, log: Log) -> None:
+    save(tmp_path, 20).write_bytes(b"damaged")
+    assert history_with_room(tmp_path, 5, 0) == appends(6, 30)
+
+
+def test_a_new_epoch_does_not_make_the_log_seem_long(tmp_path: Path, log: Log) -> None:
+    last = 7 << 32 | 1
+    log.append(last, last, b"later")
+    log.sync()
+    save(tmp_path, 20)
+    room = 2 * memory_for_all(tmp_path)
+    read = HistoryReader(tmp_path / "log", tmp_path / "snapshots", Fetch(LINK, 5, last), room, last)
+    assert said(read) == [*appends(6, 30), Append(Proposal(last, last, b"later"))]

@@ -262,7 +262,7 @@ def test_no_snapshot_is_due_at_an_end_that_was_truncated(kept: int, expected: li
     """A later leader can send that entry again, but then no segment ends with it."""
     history = [Batch(number, 0, [(0, 0, Op.NOOP, (), b"")]) for number in range(1, SEGMENTS + 1)]
     rolling = log_rolling.LogRolling(Config(), history)
-    rolling.recovered(0, [batch.last_zxid for batch in history])
+    rolling.recovered(Machine(), [batch.last_zxid for batch in history])
     rolling.truncated(kept)
     machine = Machine()
     for batch in history:

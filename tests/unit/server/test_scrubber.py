@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import IO, Any
 
@@ -15,13 +15,11 @@ import coord
 from coord.config import Config
 from coord.operating.hooks import server_with_hooks
 from coord.server.disk.background_process import ProcessFailed
-from coord.server.disk.forked_process import ForkedProcess
-from coord.server.disk.maintenance import save_state
+from coord.server.disk.forked_process import ForkedStream
 from coord.server.disk.reread_files import find_damaged
 from coord.server.server import Server
 from coord.storage import snapshots
 from coord.storage.log import Log
-from coord.storage.pinned_directories import PinnedDirectories
 
 CHUNKS = [b"alpha", b"b", b"gamma" * 5]
 
@@ -89,7 +87,8 @@ async def test_the_state_in_memory_replaces_damaged_files(tmp_path: Path) -> Non
     root = tmp_path / "coord"
     async with a_server(tmp_path) as server:
         await create(server, "/a")
-        save_state(server.replica.machine, root / "snapshots", PinnedDirectories())
+        machine = server.replica.machine
+        snapshots.save(root / "snapshots", machine.zxid, machine.digest, machine.snapshot())
     async with a_server(tmp_path) as server:
         await create(server, "/b")
         rotten = snapshots.paths_after(root / "snapshots", 0)[0], sorted((root / "log").iterdir())[0]
@@ -141,9 +140,11 @@ async def test_a_failing_fork_does_not_harm_the_server() -> None:
     def fail() -> None:
         raise RuntimeError("no more")
 
-    with pytest.raises(ProcessFailed, match="no more"):
-        await ForkedProcess(fail).result()
-    assert await ForkedProcess(lambda: [1, "a"]).result() == [1, "a"]
+    async with aclosing(ForkedStream(fail)) as failing:
+        with pytest.raises(ProcessFailed, match="the child process failed"):
+            await failing.receive()
+    async with aclosing(ForkedStream(lambda: [b"a"])) as working:
+        assert await working.receive() == b"a"
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 import coord
-from coord.server.disk.forked_process import ForkedProcess, ForkedStream
+from coord.server.disk.forked_process import ForkedStream
 from coord.server.disk.maintenance import purge_log
 from coord.server.disk.writer import ThreadedDisk
 from coord.server.threads import in_thread
@@ -100,10 +100,11 @@ async def test_old_files_are_deleted(tmp_path: Path) -> None:
 @pytest.mark.posix("forks the server, which Windows cannot do")
 async def test_a_forked_process_is_not_left_as_a_zombie() -> None:
     with no_threads():
-        answering, streaming = ForkedProcess(lambda: 1), ForkedStream(lambda: [b"some"])
-        assert await answering.result() == 1
+        unread = ForkedStream(lambda: [b"some"])
+        await unread.aclose()
+        streaming = ForkedStream(lambda: [b"some"])
         assert [await streaming.receive(), await streaming.receive()] == [b"some", b""]
         await streaming.aclose()
-    for forked in answering, streaming:
+    for forked in unread, streaming:
         with pytest.raises(ProcessLookupError):
             os.kill(forked.pid, 0)

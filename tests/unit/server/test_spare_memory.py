@@ -1,0 +1,159 @@
+"""How a server divides its spare memory, and how a limit shortens its segments."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+from coord.config import Config
+from coord.limits import SEGMENT_BYTES_TARGET, SNAPSHOT_ENTRIES
+from coord.replica.log_rolling import LogRolling
+from coord.server.disk.spare_memory import SpareMemory
+from coord.state.frozen_state import EncodingFailed
+from coord.state.machine import Machine
+from coord.wire.log_entry import Batch
+from coord.wire.records import Op, SetDataRequest
+from tests.support.memory_limits import MIB
+from tests.unit.state.applier import Applier
+
+HOST = 64 * 1024 * MIB
+
+
+def memory_with(limit: int, used: int) -> SpareMemory:
+    """The sizes are those of a cgroup, in MiB."""
+    return SpareMemory(lambda: [(HOST, used * MIB), (limit * MIB, used * MIB)])
+
+
+@pytest.mark.parametrize(
+    ("limit", "used", "state", "fits"),
+    [(1024, 400, 255, True), (260, 155, 100, False), (1024, 900, 1, False)],
+)
+def test_a_child_needs_room_for_the_state(limit, used, state, fits):
+    with memory_with(limit, used).reserve_for_child(state * MIB) as result:
+        assert result == fits
+
+
+def test_the_hosts_memory_is_a_limit_too():
+    with SpareMemory(lambda: [(HOST, HOST * 6 // 10)]).reserve_for_child(HOST // 2) as fits:
+        assert not fits
+
+
+def test_everything_fits_if_the_system_reports_no_limit():
+    memory = SpareMemory(list)
+    with memory.reserve_for_child(HOST) as fits:
+        assert fits
+    assert memory.room_of_follower() == math.inf
+
+
+def test_two_children_do_not_get_the_same_memory():
+    memory = memory_with(1024, 400)
+    with memory.reserve_for_child(255 * MIB) as first, memory.reserve_for_child(255 * MIB) as second:
+        assert (first, second) == (True, False)
+    with memory.reserve_for_child(255 * MIB) as later:
+        assert later
+
+
+def test_a_followers_room_ignores_the_other_processes_of_a_cgroup():
+    memory = SpareMemory(lambda: [(HOST, 100 * MIB), (400 * MIB, 390 * MIB)])
+    assert memory.room_of_follower() == 300 * MIB
+    assert memory_with(160, 200).room_of_follower() == 10 * MIB
+
+
+def large_znodes(count: int) -> Applier:
+    log = Applier()
+    for number in range(count):
+        log.create(f"/{number}", bytes(MIB // 2))
+    return log
+
+
+def rewrite(log: Applier, numbers: range) -> None:
+    for number in numbers:
+        log.ok(Op.SET_DATA, SetDataRequest(f"/{number}", b"new", -1))
+
+
+def test_two_saves_share_the_memory_and_the_one_with_more_copies_fails():
+    log = large_znodes(8)
+    memory = memory_with(64, 64)  # The copies get 4 MiB.
+    with memory.freeze(log.machine) as backup:
+        rewrite(log, range(4))
+        expected = list(log.machine.snapshot())
+        with memory.freeze(log.machine) as snapshot:
+            rewrite(log, range(4, 7))
+            assert list(filter(None, snapshot.steps())) == expected
+        with pytest.raises(EncodingFailed, match="too much data has changed"):
+            list(backup.steps())
+
+
+@pytest.mark.parametrize("has_child", [False, True])
+def test_a_save_does_not_get_the_memory_of_a_child(has_child):
+    log = large_znodes(20)
+    memory = memory_with(100, 30)
+    expected = list(log.machine.snapshot())
+    with (
+        memory.freeze(log.machine) as frozen,
+        memory.reserve_for_child(5 * MIB if has_child else HOST) as fits,
+    ):
+        assert fits == has_child
+        rewrite(log, range(20))
+        if has_child:
+            with pytest.raises(EncodingFailed):
+                list(frozen.steps())
+        else:
+            assert list(filter(None, frozen.steps())) == expected
+
+
+def test_releasing_a_stopped_server_frees_its_znodes_and_ends_its_saves():
+    log = large_znodes(2)
+    memory = memory_with(1024, 100)
+    with memory.freeze(log.machine) as frozen:
+        memory.release(log.machine)
+        assert log.machine.tree.nodes.keys() == Machine().tree.nodes.keys()
+        with pytest.raises(EncodingFailed, match="the server has stopped"):
+            list(frozen.steps())
+
+
+# -- segments -------------------------------------------------------------------------------------------
+
+
+def segment_length(limit: float, state: int, entry_bytes: int) -> int:
+    """Return the number of entries in a segment, to the next hundred. `limit` and `state` are in MiB."""
+    machine = Machine()
+    machine.tree.data_bytes = state * MIB
+    rolling = LogRolling(Config(), [])
+    rolling.memory_limit = limit * MIB
+    rolling.applied(machine)
+    batch = Batch(1, 0, [(0, 0, Op.NOOP, (), b"")] * 100)
+    entries = 0
+    while not rolling.due():
+        rolling.logged(batch, 100 * entry_bytes)
+        entries += 100
+    return entries
+
+
+@pytest.mark.parametrize("entry_bytes", [50, 1000, 50_000])
+@pytest.mark.parametrize(("limit", "state"), [(1024, 255), (512, 1), (65536, 16000)])
+def test_a_state_below_a_quarter_of_a_large_limit_keeps_its_segments(limit, state, entry_bytes):
+    assert segment_length(limit, state, entry_bytes) == segment_length(math.inf, state, entry_bytes)
+
+
+def test_two_segments_fit_into_the_last_quarter_of_a_tight_limit():
+    assert segment_length(math.inf, 150, 5000) * 5000 >= SEGMENT_BYTES_TARGET
+    assert 4 * MIB < segment_length(200, 150, 5000) * 5000 <= 9 * MIB
+    assert segment_length(math.inf, 150, 50) == SNAPSHOT_ENTRIES
+    assert 10_000 < segment_length(200, 150, 50) < 200 * MIB / 8 / 500
+
+
+def test_a_due_snapshot_knows_the_largest_state_since_the_previous_one():
+    """Its child replays the log through that state, even if most of it has been deleted since."""
+    machine = Machine()
+    empty = machine.estimated_bytes
+    rolling = LogRolling(Config(snap_count=1), [])
+    machine.tree.data_bytes += 100 * MIB
+    rolling.recovered(machine, [])
+    machine.tree.data_bytes -= 100 * MIB
+    for machine.zxid in (1, 2):
+        rolling.logged(Batch(machine.zxid, 0, [(0, 0, Op.NOOP, (), b"")]), 10)
+        assert rolling.due()
+        rolling.applied(machine)
+    assert [due.peak_bytes for due in rolling.take(2)] == [empty + 100 * MIB, empty]

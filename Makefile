@@ -8,7 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo quick test test-slow test-all verify test-console test-java test-kerberos test-docs test-helm test-nightly test-release test-zookeeper matrix nightly coverage \
 	nightly-tools test-interpreter test-oldest test-oldest-torch test-windows \
-	lint lint-code format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-tls failover \
+	lint lint-code format crash sim explore explore-large explore-recipes sim-mutants random-mutants nemesis nemesis-memory nemesis-tls failover \
 	recipes-soak schedulers-soak web-trial systems suites bench bench-client bench-scale bench-recipes docs screenshots constraints clean FORCE
 .DEFAULT_GOAL := help
 
@@ -192,9 +192,13 @@ random-mutants: $(VENV)/.ready  ## change the rest of the source in 20 random pl
 
 SECONDS ?= 600
 SET ?=
-nemesis: $(VENV)/.ready  ## kill, pause and partition real members under load, check the clients' histories, then grow and shrink an ensemble (15 minutes; ONLY=KIND for one kind of fault, TLS=1 with encryption, SET="KEY=VALUE ..." for zoo.cfg)
+nemesis: $(VENV)/.ready  ## kill, pause and partition real members under load, check the clients' histories, then grow and shrink an ensemble, and run nemesis-memory (20 minutes; ONLY=KIND for one kind of fault, TLS=1 with encryption, SET="KEY=VALUE ..." for zoo.cfg)
 	$(BIN)/python -m tests.robustness.nemesis --seconds $(SECONDS) --history histories/registers$(if $(TLS),-tls).edn $(if $(ONLY),--only "$(ONLY)") $(if $(TLS),--tls) $(addprefix --set ,$(SET))
 	$(if $(ONLY)$(TLS)$(SET),,$(BIN)/python -m tests.integration.joining.scaling)
+	$(if $(ONLY)$(TLS)$(SET),,$(MAKE) nemesis-memory)
+
+nemesis-memory: $(VENV)/.ready  ## run nemesis with members that have no memory for a second copy of the state (5 minutes)
+	$(BIN)/python -m tests.robustness.nemesis --seconds 300 --tight-memory
 
 nemesis-tls:  ## run nemesis with TLS
 	$(MAKE) nemesis TLS=1

@@ -5,6 +5,7 @@ Usage::
     python -m tests.robustness.nemesis --seconds 600 --seed 7
     python -m tests.robustness.nemesis --only "hang the disk of the leader"
     python -m tests.robustness.nemesis --kills 20  # only kills the leader, repeatedly
+    python -m tests.robustness.nemesis --tight-memory  # no member has room for a second state
 
 A seed chooses the `faults`. Members are killed, paused, restarted or partitioned, also in one direction only.
 Disks hang, slow down, fill up or are wiped. The network slows down. Name lookups fail or hang. The ensemble
@@ -37,8 +38,9 @@ import trio
 import coord
 from coord.internal.tasks import leaf_exceptions
 from tests.robustness.histories.edn import write
+from tests.robustness.nemesis import tight_memory
 from tests.robustness.nemesis.changes import Reconfigurations
-from tests.robustness.nemesis.faults import KINDS, NETWORK_FAULTS, Faults
+from tests.robustness.nemesis.faults import KINDS, LEAVE_BEHIND, NETWORK_FAULTS, Faults
 from tests.robustness.nemesis.probes import Probes
 from tests.robustness.nemesis.workload import SESSION_SECONDS, Journal, Violation, Worker
 from tests.support.ensemble.encryption import Encryption
@@ -63,13 +65,15 @@ class Nemesis:
         spares: int = SPARES,
         only: Sequence[str] = (),
         tls: bool = False,
+        is_memory_tight: bool = False,
         settings: Mapping[str, str] | None = None,
     ) -> None:
         """`members` servers bootstrap the ensemble, and `spares` more may join it. `serves_again_seconds`
         limits the recovery after each fault. `only` restricts the kinds of fault. With `tls`, all connections
         are encrypted, the certificates are renewed during each fault, and there are no network faults.
-        `settings` are added to each zoo.cfg."""
+        `settings` are added to each zoo.cfg. For `is_memory_tight`, see `tight_memory`."""
         config = {"snapCount": "2000", "reconfigEnabled": "true", "skipACL": "yes", **FAST_FAILURE_DETECTION}
+        config |= tight_memory.SETTINGS if is_memory_tight else {}
         config |= settings or {}
         self._encryption = Encryption(directory) if tls else None
         self.ensemble = EnsembleProcesses(
@@ -80,6 +84,7 @@ class Nemesis:
             named=True,
             spares=spares,
             encryption=self._encryption,
+            exhausted_limit=tight_memory.LIMIT_BYTES if is_memory_tight else 0,
         )
         self.journal = Journal()
         self.pauses: dict[str, list[float]] = {}
@@ -90,8 +95,11 @@ class Nemesis:
         self._order = random.Random(f"order {seed}")  # the draws from `_random` depend on the timing
         self._report = report
         kinds = {kind: weight for kind, (_, weight) in KINDS.items() if not (tls and kind in NETWORK_FAULTS)}
+        if is_memory_tight:
+            kinds[LEAVE_BEHIND] = tight_memory.LEAVE_BEHIND_WEIGHT
         self._kinds = list(only) or [kind for kind, weight in kinds.items() for _ in range(weight)]
-        self._next: list[str] = []
+        self._next = [LEAVE_BEHIND] * len(self.ensemble.ids) if is_memory_tight else []
+        self._is_memory_tight = is_memory_tight
         self._renewal = 0.0
         self._probes = Probes()
 
@@ -199,6 +207,8 @@ class Nemesis:
             text = self.ensemble.log(member, 1_000_000)
             if "Traceback" in text:
                 raise Violation(f"member {member} failed:\n{text[text.index('Traceback') :][:4000]}")
+        if self._is_memory_tight:
+            tight_memory.check(self.ensemble, self._report)
 
     def summary(self) -> str:
         """Return the table of faults, and the clients' statistics."""
@@ -221,6 +231,7 @@ def main(argv: Sequence[str]) -> int:
         "--members", type=int, choices=(3, 5), help="default: as the seed says; 3 for --kills"
     )
     parser.add_argument("--tls", action="store_true", help="encrypt everything, and renew the certificates")
+    parser.add_argument("--tight-memory", action="store_true", help="leave no room for a second state")
     parser.add_argument(
         "--set", action="append", default=[], metavar="KEY=VALUE", help="in each member's zoo.cfg; repeatable"
     )
@@ -241,7 +252,15 @@ def main(argv: Sequence[str]) -> int:
     report(f"{members} members, --seed {options.seed}")
     spares = 0 if options.kills else SPARES
     nemesis = Nemesis(
-        directory, options.seed, members, report, spares=spares, only=only, tls=options.tls, settings=settings
+        directory,
+        options.seed,
+        members,
+        report,
+        spares=spares,
+        only=only,
+        tls=options.tls,
+        is_memory_tight=options.tight_memory,
+        settings=settings,
     )
     run: Callable[[], Awaitable[None]] = partial(nemesis.run, options.seconds)
     if options.kills:
@@ -260,6 +279,7 @@ def main(argv: Sequence[str]) -> int:
         print(f"the members' files: {directory}")
         again = ["--seed", str(options.seed), "--members", str(members)]
         again += ["--tls"] if options.tls else []
+        again += ["--tight-memory"] if options.tight_memory else []
         again += [f"--set={setting}" for setting in options.set]
         again += ["--kills", str(options.kills)] if options.kills else [f"--only={kind}" for kind in only]
         print("the same faults again: python -m tests.robustness.nemesis", shlex.join(again))

@@ -24,6 +24,7 @@ from tests.robustness.nemesis.changes import Reconfigurations
 from tests.robustness.nemesis.probes import Probes
 from tests.robustness.nemesis.workload import Journal
 from tests.support.ensemble.processes import EnsembleProcesses
+from tests.support.ensemble.snapshot_history import outrun_log, snapshot_history
 
 CONCURRENT_FAULTS = (
     *("kill the leader", "stop the leader", "send the leader away", "kill some", "kill all", "split"),
@@ -34,6 +35,9 @@ CONCURRENT_FAULTS = (
 
 LARGE_ZNODES, LARGE_BYTES = 40, 800_000
 JOINING_BYTES_PER_SECOND = 5_000_000
+
+LEAVE_BEHIND = "leave a member far behind"
+"""Only a run with tight memory draws this fault."""
 
 
 @dataclass(frozen=True)
@@ -88,6 +92,13 @@ class Faults:
 
     async def _kill_all(self) -> None:
         self.ensemble.kill(*self.ensemble.ids)
+
+    async def _leave_behind(self) -> None:
+        """Kill the member that has loaded the fewest snapshots from a leader, and let it miss much log."""
+        ids = self.random.sample(self.ensemble.ids, len(self.ensemble.ids))
+        self.ensemble.kill(min(ids, key=lambda member: snapshot_history(self.ensemble, member).restarts))
+        with trio.fail_after(self.timeout):
+            await outrun_log(self.ensemble)
 
     async def _restart(self) -> None:
         await self._shut_down(self._any_member())
@@ -278,6 +289,7 @@ KINDS: dict[str, tuple[Callable[[Faults], Awaitable[None]], int]] = {
     "kill a follower": (Faults._kill_follower, 2),
     "kill some": (Faults._kill_some, 2),
     "kill all": (Faults._kill_all, 1),
+    LEAVE_BEHIND: (Faults._leave_behind, 0),
     "stop the leader": (Faults._stop_leader, 4),
     "stop a follower": (Faults._stop_follower, 2),
     "restart somebody": (Faults._restart, 2),

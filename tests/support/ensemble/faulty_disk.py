@@ -15,6 +15,9 @@ The file is empty while lookups work::
 
     hang       lookups block until the file changes, and then fail
     fail       lookups fail at once
+
+If the file ``memory`` exists there at startup, the server sees a memory limit of that many bytes, which is
+used up. The kernel does not enforce it.
 """
 
 from __future__ import annotations
@@ -28,9 +31,11 @@ from functools import partial
 from pathlib import Path
 
 from coord.__main__ import main
+from coord.server.environment import Environment
 
 DISK = "disk"
 NAMES = "names"
+MEMORY = "memory"
 POLL_SECONDS = 0.01
 
 
@@ -80,4 +85,7 @@ if __name__ == "__main__":
         setattr(os, name, partial(call_with_fault, config.with_name(DISK), getattr(os, name)))
     if config.with_name(NAMES).exists():
         socket.getaddrinfo = partial(resolve, config.with_name(NAMES))
+    if config.with_name(MEMORY).exists():
+        limit = int(config.with_name(MEMORY).read_text())
+        Environment.memory_uses = lambda _: [(limit, limit)]
     sys.exit(main(["serve", str(config)]))

@@ -13,6 +13,8 @@ Disks can hang, be slow or fail (see `faulty_disk`). With `proxied`, members rea
 `MemberProxy`, which can block or delay their messages. `spares` are additional servers that no member's
 zoo.cfg lists: they follow without a vote until `change_members` adds them. Each server logs to
 ``N/server.log``. With `named`, members list each other by host names, whose lookups can fail or hang.
+With `exhausted_limit`, each member sees a memory limit of that many bytes, which is used up. `launchers` has
+the words that precede a member's command, for example to start it in a cgroup.
 
 A silent member is considered failed after half a `tickTime`, and a silent session after its timeout. Both are
 long here, so that a busy machine triggers neither. Tests that wait for these timeouts pass
@@ -25,7 +27,7 @@ import errno
 import secrets
 import shutil
 import sys
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sized
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
@@ -65,10 +67,11 @@ class Member(ServerProcess):
     """coord's server, on a disk that can fail."""
 
     FORKABLE_COMMAND = (sys.executable, "-P", faulty_disk.__file__)
+    launcher: Sequence[str] = ()
 
     def _command(self) -> list[str]:
         *_, config = super()._command()
-        return [*self.FORKABLE_COMMAND, config]
+        return [*self.launcher, *self.FORKABLE_COMMAND, config]
 
 
 class EnsembleProcesses:
@@ -85,6 +88,8 @@ class EnsembleProcesses:
         named: bool = False,
         spares: int = 0,
         encryption: Encryption | None = None,
+        exhausted_limit: int = 0,
+        launchers: Mapping[int, Sequence[str]] | None = None,
     ) -> None:
         self.directory = directory
         self.ids = list(range(1, size + spares + 1))  # including the spares
@@ -93,6 +98,8 @@ class EnsembleProcesses:
         self.proxy = MemberProxy()
         self._proxied = proxied
         self._named = named
+        self._exhausted_limit = exhausted_limit
+        self._launchers = launchers or {}
         self._extra = {**(config or {}), **(encryption.config if encryption else {})}
         self.encryption = encryption
         self._servers: dict[int, ServerProcess] = {}
@@ -129,9 +136,7 @@ class EnsembleProcesses:
             config["ssl.quorum.clientHostnameVerification"] = "false"
         listen_addresses = {}
         for member in self.ids:
-            self._servers[member] = Member(
-                self.directory / str(member), config, implementation=Implementation.COORD
-            )
+            self._servers[member] = self._create_member(member, config)
             ports = free_port(), free_port()
             # All listen on the same `observerMasterPort`, so each needs an address of its own.
             host = own_host(member) if "observerMasterPort" in config else HOST
@@ -150,6 +155,13 @@ class EnsembleProcesses:
         for member, server in self._servers.items():
             others = {f"server.{other}": self._addresses[other] for other in self.initial_members}
             server.config |= {**others, f"server.{member}": listen_addresses[member]}
+
+    def _create_member(self, member: int, config: Mapping[str, str]) -> Member:
+        server = Member(self.directory / str(member), config, implementation=Implementation.COORD)
+        server.launcher = self._launchers.get(member, ())
+        if self._exhausted_limit:
+            (server.directory / faulty_disk.MEMORY).write_text(str(self._exhausted_limit))
+        return server
 
     def _write_secret(self) -> Path:
         file = self.directory / "secret"

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from http.client import HTTPConnection
+from http.client import HTTPConnection, IncompleteRead
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -291,6 +291,28 @@ async def test_a_connection_can_fetch_several_snapshots(caplog: pytest.LogCaptur
         async with opened(caplog, often, view_of(server), server=server) as port:
             await trio.to_thread.run_sync(fetch, port.address)
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.slow
+async def test_a_failed_snapshot_is_incomplete_and_logged_without_a_traceback(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    def fetch(address: str) -> None:
+        with closing(HTTPConnection(address, timeout=WAIT_SECONDS)) as visitor:
+            visitor.request("GET", "/commands/snapshot", headers={"Authorization": "ip"})
+            with pytest.raises(IncompleteRead):
+                visitor.getresponse().read()
+
+    config = Config(client_port=0, client_port_address=HOST, admin_enable_server=True)
+    async with trio.open_nursery() as nursery:
+        server = await nursery.start(server_with_hooks(config).run)
+        assert server.replica.machine.digest
+        server.replica.machine.tree.nodes["/"].data = b"flipped"
+        async with opened(caplog, replace(config, admin=ADMIN), view_of(server), server=server) as port:
+            await trio.to_thread.run_sync(fetch, port.address)
+        nursery.cancel_scope.cancel()
+    assert "backup aborted" in caplog.messages
+    assert not any(record.exc_info for record in caplog.records)
 
 
 async def test_the_next_snapshot_can_start_after_the_last_chunk(nursery: trio.Nursery) -> None:

@@ -18,7 +18,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.support.tools import require
+import pytest
+
 from tests.support.waiting import wait_until
 
 MOUNT_POINT = Path("/sys/fs/cgroup")
@@ -77,7 +78,7 @@ class Cgroup:
 
 @contextmanager
 def memory_cgroups(count: int, limit: int) -> Iterator[list[Cgroup]]:
-    """Yield `count` cgroups with this limit. If they cannot be created, that counts as a missing tool."""
+    """Yield `count` cgroups with this limit. If they cannot be created, the test is skipped."""
     with ExitStack() as stack:
         try:
             own = _own_cgroup()
@@ -87,7 +88,7 @@ def memory_cgroups(count: int, limit: int) -> Iterator[list[Cgroup]]:
             for group in groups:
                 group.set_limit(limit)
         except OSError as error:
-            require(f"a writable memory cgroup is not available ({error})")
+            pytest.skip(f"a writable memory cgroup is not available ({error})")
         yield groups
 
 

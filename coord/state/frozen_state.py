@@ -15,7 +15,6 @@ from copy import copy
 from typing import Any, Final
 
 from coord.errors import CoordError
-from coord.limits import ZNODE_BYTES
 from coord.state import snapshot_codec
 from coord.state.acl import AccessList
 from coord.state.machine import Machine
@@ -23,6 +22,8 @@ from coord.state.node import Node, hash_of
 from coord.state.tree import DIGEST_MASK
 
 PATHS_PER_STEP: Final = 5000
+_COPY_BYTES: Final = 350
+"""The memory that the copy of a znode takes besides its data."""
 
 _OUT_OF_MEMORY: Final = "too much data has changed during the save: raise the server's memory limit"
 _CORRUPT: Final = "the znodes in memory do not match their digest: restart the server"
@@ -144,4 +145,4 @@ class FrozenState:
 
 
 def _size_of(node: Node) -> int:
-    return ZNODE_BYTES + len(node.data or b"")
+    return _COPY_BYTES + len(node.data or b"")

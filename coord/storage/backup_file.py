@@ -81,10 +81,12 @@ def encode(header: BackupHeader, chunks: Iterable[bytes]) -> Iterator[bytes]:
             yield b""
             continue
         pieces = yield from _compress(chunk)
+        del chunk  # A server under a memory limit must not hold it while it encodes the next one.
         for piece in pieces:
             crc = zlib.crc32(piece, crc)
         yield _CHUNK.pack(sum(map(len, pieces)), crc)
         yield from pieces
+        pieces.clear()
     yield _CHUNK.pack(0, _final_crc(crc))
 
 

@@ -7,14 +7,13 @@ name only if it is complete, and if the log is durable up to its zxid. Backups u
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
 import trio
 
 from coord.errors import CoordError
-from coord.limits import SNAPSHOT_CHUNK_BYTES
 from coord.replica.replica import Replica
 from coord.server.disk.background_process import require_spare_descriptors
 from coord.server.disk.spare_memory import SpareMemory
@@ -25,6 +24,8 @@ from coord.storage.snapshots import SnapshotWriter
 
 SLICE_SECONDS_MIN: Final = 0.002
 SLICE_SECONDS_MAX: Final = 0.02
+SLICE_BYTES: Final = 1024 * 1024
+"""A slice also ends when it has produced this much, which its reader holds in memory."""
 
 CONSISTENCY_POLL_SECONDS: Final = 0.01
 """The interval between checks whether a large log entry has been applied completely."""
@@ -64,7 +65,7 @@ class TimeSlices:
             if part:
                 parts.append(part)
                 size += len(part)
-            if size >= SNAPSHOT_CHUNK_BYTES or trio.current_time() >= began + seconds:
+            if size >= SLICE_BYTES or trio.current_time() >= began + seconds:
                 return True
         return False
 
@@ -93,33 +94,42 @@ class StateSaver:
         self._iteration_done = iteration_done
         self._lock = trio.Lock()
 
-    async def save(self, min_zxid: int = 0) -> int:
+    async def save(self, min_zxid: int, *, ends_segment: bool = False) -> int:
         """Save the state once it has reached `min_zxid`, and return its zxid. Raises `SaveFailed`, or
-        `StorageFailed` if the log has failed."""
+        `StorageFailed` if the log has failed.
+
+        With `ends_segment`, the snapshot lies between two segments, as a child's does.
+        """
+        replica = self._replica
         async with self._lock:
-            await self._wait_until_applied(min_zxid)
-            with self._memory.freeze(self._replica.machine) as frozen:
-                await self._wait_until_durable(frozen.zxid)
+            if ends_segment:
+                await self._reach_end_of_segment()
+            await self._wait_until(lambda: replica.machine.zxid >= min_zxid, "the log is not applied")
+            await wait_until_consistent(replica)
+            with self._memory.freeze(replica.machine) as frozen:
+                # Recovery would discard a log that ends before the snapshot.
+                history = replica.peer.history
+                await self._wait_until(lambda: history.durable >= frozen.zxid, "the log is not durable")
+                self._disk.sync_deferred()
                 try:
                     await self._write(frozen)
                 except Exception as error:  # The server must continue, because it may have the only copy.
                     raise SaveFailed(str(error) or type(error).__name__) from error
             return frozen.zxid
 
-    async def _wait_until_applied(self, zxid: int) -> None:
-        await self._wait_until(lambda: self._replica.machine.zxid >= zxid, f"zxid {zxid:#x} is not applied")
-        await wait_until_consistent(self._replica)
-
-    async def _wait_until_durable(self, zxid: int) -> None:
-        """Recovery would discard a log that ends before the snapshot."""
-        history = self._replica.peer.history
-        free_space = self._disk.free_space
-        with free_space.unblocked() if free_space else nullcontext():
-            await self._wait_until(lambda: history.durable >= zxid, f"zxid {zxid:#x} is not durable")
-        self._disk.sync_deferred()
+    async def _reach_end_of_segment(self) -> None:
+        """End the segment after its latest entry, and return when exactly that entry has been applied. If it
+        is not committed, as without a quorum, any other state will do."""
+        replica = self._replica
+        end = replica.log_rolling.end_segment()
+        self._disk.end_segment()
+        with replica.pause_at(end), suppress(SaveFailed):
+            await self._wait_until(lambda: replica.machine.zxid >= end, "the log is not applied")
 
     async def _wait_until(self, condition: Callable[[], bool], failure: str) -> None:
-        with trio.move_on_after(WAIT_SECONDS):
+        """This has no checkpoint if `condition` is true. Writes that wait for the snapshot pass meanwhile."""
+        free_space = self._disk.free_space
+        with trio.move_on_after(WAIT_SECONDS), free_space.unblocked() if free_space else nullcontext():
             while not condition():
                 await self._iteration_done.park()
             return

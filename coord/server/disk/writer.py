@@ -82,12 +82,14 @@ COALESCED_BYTES_MAX: Final = 8 * 1024 * 1024
 
 
 class WriteTask:
-    __slots__ = ("defer_sync", "only_appends", "roll", "size", "work")
+    __slots__ = ("defer_sync", "only_appends", "roll", "rolls_first", "size", "work")
 
     def __init__(self, work: WriteBatch, roll: bool) -> None:
         """If `roll` is true, the log starts a new segment after this batch."""
         self.work = work
         self.roll = roll
+        self.rolls_first = False
+        """Whether the log starts a new segment before this batch."""
         self.size = 0
         """The size of the payloads in bytes."""
         for proposal in work.proposals:
@@ -119,6 +121,8 @@ def write_task(
     opened by name.
     """
     work = task.work
+    if task.rolls_first:
+        log.roll()
     if not task.only_appends:
         check_directories()
         log.sync()  # a deferred sync comes first, because no other file may be ahead of the log
@@ -188,13 +192,14 @@ def coalesce(tasks: Sequence[WriteTask]) -> Sequence[WriteTask]:
             defer_sync = last.defer_sync and task.defer_sync
             work = WriteBatch(task.work.ticket, proposals=proposals, defer_sync=defer_sync)
             combined[-1] = WriteTask(work, task.roll)
+            combined[-1].rolls_first = last.rolls_first
         else:
             combined.append(task)
     return combined
 
 
 def _can_coalesce(last: WriteTask, task: WriteTask) -> bool:
-    plain = last.only_appends and task.only_appends and not last.roll
+    plain = last.only_appends and task.only_appends and not last.roll and not task.rolls_first
     return plain and last.size + task.size <= COALESCED_BYTES_MAX
 
 
@@ -227,6 +232,9 @@ class Disk(iteration.Disk, Protocol):
 
     async def run(self, persisted: Callable[[int], None]) -> None:
         """Perform the writes that were left to trio, forever. Call `persisted` with each durable ticket."""
+
+    def end_segment(self) -> None:
+        """Let the next batch begin a new segment."""
 
     def sync_deferred(self) -> None:
         """Block until every batch that was reported is durable. Raises `StorageFailed`."""
@@ -286,6 +294,9 @@ class MemoryDisk:
     async def run(self, persisted: Callable[[int], None]) -> None:
         await trio.sleep_forever()
 
+    def end_segment(self) -> None:
+        self._log.roll()
+
     def sync_deferred(self) -> None:
         return None
 
@@ -337,11 +348,12 @@ class ThreadedDisk:
         self._slow_operations = 0  # slow operations on the log that are in flight, such as a purge
         self._penalty_until = 0.0
         self._waits_for_thread = False  # all clients were writers at the last slow write
+        self._must_roll = False
         self._trailer_zxid = 0
         self._sync_deadline = 0.0  # for the deferred sync, if there is one
         self._stats = stats or ServerStats()
         self.monitor = DiskMonitor()
-        self.free_space = FreeSpace(directory / SNAPSHOT_DIR, log.directory, last_zxid=lambda: log.last_zxid)
+        self.free_space = FreeSpace(directory / SNAPSHOT_DIR, log.directory)
 
     @property
     def has_capacity(self) -> bool:
@@ -359,6 +371,9 @@ class ThreadedDisk:
 
     def begin(self, work: WriteBatch, *, roll: bool) -> bool:
         task = WriteTask(work, roll)
+        if self._must_roll:
+            task.rolls_first = True
+            self._must_roll = False
         if task.defer_sync:
             if self._log.has_deferred_sync:
                 task.defer_sync = self._clock() < self._sync_deadline
@@ -450,7 +465,7 @@ class ThreadedDisk:
     def _can_write_inline(self, now: float) -> bool:
         """Whether the queue holds a single small append, the disk is fast, and nothing would block."""
         task = self._queued[0]
-        small = task.only_appends and not task.roll and task.size <= INLINE_BYTES_MAX
+        small = task.only_appends and not task.roll and not task.rolls_first and task.size <= INLINE_BYTES_MAX
         # The penalty comes from slow syncs, so it does not concern a write that skips the sync.
         is_penalized = self._penalty_until > now + PENALTY_SECONDS_MAX and not task.defer_sync
         may_begin = not self._slow_operations and not self.free_space.must_wait(task.size)
@@ -537,6 +552,9 @@ class ThreadedDisk:
         if last_zxid != self._trailer_zxid and not self.busy:
             self._trailer_zxid = last_zxid
             await self._in_thread(self._log.write_trailer)
+
+    def end_segment(self) -> None:
+        self._must_roll = True
 
     def sync_deferred(self) -> None:
         if self._log.has_deferred_sync:

@@ -99,17 +99,3 @@ def test_a_member_with_a_full_disk_keeps_only_what_it_needs(tmp_path: Path) -> N
     log = Log.open(tmp_path / "log")
     assert [first for first, *_ in log.records(3)] == [4]
     log.close()
-
-
-@pytest.mark.parametrize(("last_zxid", "segments"), [(5, 0), (9, 1)])
-def test_a_segment_counts_if_the_snapshot_lies_inside_it(
-    tmp_path: Path, last_zxid: int, segments: int
-) -> None:
-    for name in (f"log/log.{1:016x}", f"snapshots/snapshot.{5:016x}"):
-        (tmp_path / name).parent.mkdir()
-        (tmp_path / name).write_bytes(bytes(50 * KB))
-    disk = Disk(free=(1 + segments) * 50 * KB)
-    room = FreeSpace(tmp_path / "snapshots", tmp_path / "log", disk, lambda: last_zxid)
-    assert not room.is_low()
-    disk.free -= 1
-    assert room.is_low()

@@ -19,7 +19,8 @@ from coord.server.disk.recovery import load_newest_snapshot
 from coord.server.disk.state_saver import SLICE_SECONDS_MAX, SLICE_SECONDS_MIN, TimeSlices
 from coord.state.frozen_state import EncodingFailed
 from coord.storage import snapshots
-from coord.storage.segments import segment_paths
+from coord.storage.log import Log
+from coord.storage.segments import first_zxid_of, segment_paths
 from tests.support.memory_limits import MIB, LimitedMemory
 from tests.support.waiting import time_limit, until
 from tests.unit.operating.backups import pull, restored
@@ -95,6 +96,36 @@ async def test_if_the_child_fails_the_server_saves_and_purges(tmp_path, caplog):
         assert len(snapshot_files(tmp_path)) == 1
         assert len(segment_paths(tmp_path / "coord/log")) <= 2
         assert server.replica.stats.snapshot_error_count == len(errors_in(caplog)) == 4
+
+
+async def test_each_snapshot_lies_at_the_end_of_a_segment(tmp_path):
+    """An archive is pruned by deleting all files with a lower number than a snapshot's."""
+
+    async def write():
+        for _ in range(5 * SNAP_COUNT):
+            await zk.create("/n", sequential=True)
+
+    async with serving(tmp_path, autopurge_snap_retain_count=1000) as (server, zk):
+        async with trio.open_nursery() as nursery:
+            for _ in range(4):
+                nursery.start_soon(write)
+        await until(lambda: not server.is_taking_snapshot)
+    saved = {first_zxid_of(path) for path in snapshot_files(tmp_path)}
+    log = Log.open(tmp_path / "coord/log")
+    assert saved
+    assert saved <= {segment.last_zxid for segment in log.closed_segments()} | {log.base_zxid}
+    log.close()
+
+
+async def test_older_snapshots_make_room_before_the_next_one(tmp_path):
+    """Right after a quick save, the new segment is empty, and the space does not look low yet."""
+    async with serving(tmp_path, autopurge_snap_retain_count=5) as (server, zk):
+        await fill_segments(server, zk, 3)
+        *_, newest = older = snapshot_files(tmp_path)
+        assert len(older) == 3
+        server._disk.free_space._free = lambda _: 0 if snapshot_files(tmp_path)[-1] == newest else 10**9
+        await fill_segments(server, zk, 1)
+        assert snapshot_files(tmp_path)[:-1] == [newest]
 
 
 async def test_the_server_reads_its_limit_for_the_length_of_its_segments(tmp_path):

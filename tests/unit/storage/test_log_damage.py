@@ -324,7 +324,7 @@ def test_evidence_is_found_wherever_it_begins(tmp_path: Path) -> None:
         path.unlink()
 
 
-def test_opening_clears_a_log_that_a_snapshot_has_replaced(tmp_path: Path) -> None:
+def test_opening_sets_aside_a_log_that_a_snapshot_has_replaced(tmp_path: Path) -> None:
     """A crash came between the two. The next record must follow the snapshot."""
     for _ in range(2):
         log = Log.open(tmp_path)
@@ -332,7 +332,7 @@ def test_opening_clears_a_log_that_a_snapshot_has_replaced(tmp_path: Path) -> No
         log.close()
     log = Log.open(tmp_path, after_zxid=10)
     assert log.last_zxid == 10
-    assert list(tmp_path.iterdir()) == []
+    assert list(tmp_path.iterdir()) == [log.replaced]
     log.append(11, 11, b"y")
     log.sync()
     for _ in range(2):

@@ -6,12 +6,15 @@ are applied, so a client's write queues behind at most one step. A step grows wi
 clients have made since the previous one, so the deletions keep up with a busy server.
 
 A container that has never had a child is deleted only after `znode.container.maxNeverUsedIntervalMs`.
+
+A local server may not live until its first periodic scan, so it also scans before it accepts clients.
 """
 
 from __future__ import annotations
 
 import logging
 import math
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -19,6 +22,7 @@ from coord.internal.logs import fields
 from coord.replica.log_throttle import LogThrottle
 from coord.replica.replica import Replica
 from coord.server.log_ages import LogAges
+from coord.state.tree import CONTAINER
 from coord.wire.jute import pack_long
 from coord.wire.records import Op, PathRequest
 from coord.zab.leading import Leading
@@ -72,6 +76,45 @@ class ZnodeExpiry:
         deadline_ms = replica.now_ms + max(self._interval_ms, MINUTE_MS)
         self._scan = _Scan(role, paths, deadline_ms, replica.machine.zxid)
         return True
+
+    def scan_at_start(self) -> Iterator[None]:
+        """Delete the due znodes, except containers with data, in which a short job may keep its progress.
+
+        This yields whenever the caller must run an iteration, and ends when all deletions are applied. The
+        caller may abandon it. Clients must not be served meanwhile.
+        """
+        replica = self._replica
+        role = replica.peer.role
+        assert isinstance(role, Leading), "a local server that serves is its own leader"
+        self._renew_allowance()
+        paths = self._due_at_start(replica.machine.tree.lifetimes)
+        while paths:
+            step = paths[:DELETIONS_PER_STEP]
+            del paths[:DELETIONS_PER_STEP]
+            for path in step:
+                if self._allowance >= 1 and (deletion := self._deletion_of(path)):
+                    replica.submitted.add_leader_request(Op.DELETE_CONTAINER, deletion)
+                    self._allowance -= 1
+            step_zxid = role.next_zxid - 1 + len(replica.submitted)
+            while replica.machine.zxid < step_zxid:
+                yield
+            if self._allowance < 1:
+                return
+            paths += self._due_at_start({path.rpartition("/")[0] for path in step})
+
+    def _due_at_start(self, paths: Iterable[str]) -> list[str]:
+        """Select the znodes to delete. TTL znodes come first, because programs rely on their expiry."""
+        tree = self._replica.machine.tree
+        expired: list[str] = []
+        containers: list[str] = []
+        for path in paths:
+            if self._deletion_of(path) is None:
+                continue
+            if tree.lifetimes[path] != CONTAINER:
+                expired.append(path)
+            elif not tree.nodes[path].data:
+                containers.append(path)
+        return expired + containers
 
     def _renew_allowance(self) -> None:
         """Give the scan its share of the cap. Fractions of a deletion add up over several scans."""

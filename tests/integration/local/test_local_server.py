@@ -15,12 +15,14 @@ import pytest
 import trio
 
 import coord
+from coord.client.local import launcher
 from coord.internal.local_directory import AUTOSTART_MARKER, STARTING
 from coord.internal.system.local_sockets import connect_in
 from coord.limits import SMALL_STATE_ITEMS, SNAPSHOT_SEGMENTS
 from coord.operating.commands.local_server import MODULE
 from coord.storage import metadata_files
 from coord.storage.log import Log
+from coord.storage.segments import segment_paths
 from recipes import Lock
 from tests.integration.local import kills
 from tests.integration.local.local_servers import (
@@ -167,15 +169,28 @@ def test_an_idle_server_exits(directory: Path) -> None:
     assert outputs([program(directory)]) == ["reporting"], "the next server finds what this one has left"
 
 
-def test_an_idle_server_finishes_its_snapshot(directory: Path) -> None:
-    """No client waits for this server, and its state is so large that a child process is needed."""
-    home = directory / "coord"
+def write_many_starts(home: Path) -> None:
+    """Write a log that needs a snapshot, with a state that is too large to be encoded at once."""
     log = Log.open(home / "log")
     for epoch in range(1, SNAPSHOT_SEGMENTS + 1):
         for proposal in proposals(zxids(epoch, 1, SMALL_STATE_ITEMS // SNAPSHOT_SEGMENTS + 1)):
             log.append(proposal.first_zxid, proposal.last_zxid, proposal.payload)
         log.roll()
     (home / AUTOSTART_MARKER).touch()
+
+
+def test_a_start_is_reported_only_when_its_snapshot_is_done(directory: Path) -> None:
+    """Otherwise the pause would count against the client's timeouts."""
+    home = directory / "coord"
+    write_many_starts(home)
+    assert launcher.start(str(home))
+    assert len(segment_paths(home / "log")) <= 1
+
+
+def test_an_idle_server_finishes_its_snapshot(directory: Path) -> None:
+    """No client waits for this server."""
+    home = directory / "coord"
+    write_many_starts(home)
     subprocess.run([sys.executable, "-m", MODULE, home, "0"], check=True, timeout=WAIT_SECONDS)
     wait_until(lambda: not servers_of(directory))
     assert "the server has been idle" in (home / "server.log").read_text()

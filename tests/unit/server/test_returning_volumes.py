@@ -151,6 +151,14 @@ def test_salvage_changes_nothing_while_the_volume_is_absent(standalone, tmp_path
     assert served(standalone) == PATHS
 
 
+def test_a_forgotten_log_directory_is_not_blamed_on_a_leftover_link(tmp_path):
+    member = config(tmp_path / "data")
+    coord_dir = write_disk(replace(member, data_log_dir=tmp_path / "logs"))
+    (coord_dir / "log").mkdir()
+    link_to_volume(coord_dir / "log", tmp_path)
+    assert "expected a separate dataLogDir" in refusal(member, tmp_path)
+
+
 # -- a log from before a salvage ----------------------------------------------------------------------------
 
 
@@ -164,6 +172,16 @@ def test_a_log_that_returns_is_neither_replayed_nor_deleted(standalone, tmp_path
     (warning,) = [record for record in caplog.records if record.levelno >= logging.WARNING]
     assert on_disk(warning.fields["directory"]) == PATHS[1:]
     assert main(["inspect", str(tmp_path / "data")]) == 0
+
+
+def test_that_also_holds_if_the_accepted_epoch_is_lost(standalone, tmp_path):
+    coord_dir = write_disk(standalone)
+    (coord_dir / "epochs").write_text("damaged")
+    unmount(coord_dir / "log", tmp_path)
+    assert salvage() == 0
+    mount(coord_dir / "log", tmp_path)
+    assert served(standalone) == PATHS[:1]
+    assert on_disk(tmp_path) == PATHS
 
 
 def test_a_log_that_reaches_the_snapshot_is_used(standalone, tmp_path):

@@ -184,6 +184,13 @@ def test_that_also_holds_if_the_accepted_epoch_is_lost(standalone, tmp_path):
     assert on_disk(tmp_path) == PATHS
 
 
+def test_a_lost_accepted_epoch_does_not_raise_the_tokens_further(standalone):
+    coord_dir = write_disk(standalone)
+    (coord_dir / "epochs").write_text("damaged")
+    assert main(["salvage", "zoo.cfg", "--write", "--raise-tokens-above", str(1 << 62)]) == 0
+    assert metadata_files.load_epochs(coord_dir).accepted == 1 << 30
+
+
 def test_a_log_that_reaches_the_snapshot_is_used(standalone, tmp_path):
     log = write_disk(standalone) / "log"
     before = sorted(log.iterdir())

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import pwd
 import stat
 from pathlib import Path
 from typing import Final
 
+from coord.internal.lazy_imports import import_on_first_use
 from coord.internal.local_directory import CannotServe
 
 SEPARATORS: Final = "/"
@@ -22,6 +22,9 @@ _NETWORK_FILE_SYSTEMS: Final = frozenset(
 
 def home_directory() -> str:
     """Return the user's home directory, or "" if there is none. Environment variables are ignored."""
+    import_on_first_use("pwd")  # few programs need it, and some builds of Python lack it
+    import pwd
+
     try:
         return pwd.getpwuid(os.geteuid()).pw_dir
     except KeyError:  # as in many containers
@@ -65,6 +68,9 @@ def check_owner(data_dir: str) -> None:
 
 
 def _user_name(user: int) -> str:
+    import_on_first_use("pwd")  # few programs need it, and some builds of Python lack it
+    import pwd
+
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:  # as in many containers

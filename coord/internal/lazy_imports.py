@@ -1,7 +1,7 @@
-"""Imports modules on first use, safely even if another thread forks the process meanwhile.
+"""Imports modules and initializes libraries on first use, safely even if another thread forks meanwhile.
 
 A forked child has only the thread that called `os.fork`. An import that another thread had begun would never
-finish there, and the child would wait for it forever. A fork therefore waits for the imports of this module.
+finish there, and the child would wait for it forever. A fork therefore waits for the calls of this module.
 Each imported module has its own lock, so that the trio thread never waits for an unrelated import.
 """
 
@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import logging  # noqa: F401  # for the order of the fork handlers; see below
 import os
+from collections.abc import Callable
 from importlib import import_module
 from threading import RLock
 from types import ModuleType
-from typing import Final
+from typing import Final, TypeVar
 
 from coord.internal.signal_safe import call_locked
+
+T = TypeVar("T")
 
 _locks: Final[dict[str, RLock]] = {}
 _table_lock = RLock()
@@ -27,8 +30,16 @@ def import_on_first_use(name: str) -> ModuleType:
     That module must not call this function while it is being imported, because a fork takes the locks in the
     opposite order.
     """
-    lock = call_locked(_table_lock, _locks.setdefault, name, RLock())
-    return call_locked(lock, import_module, name)
+    return call_between_forks(name, import_module, name)
+
+
+def call_between_forks(lock_name: str, fn: Callable[..., T], *args: object) -> T:
+    """Return ``fn(*args)``. Forks, and other calls with the same `lock_name`, wait until it has returned.
+
+    `fn` must not call this function or `import_on_first_use`.
+    """
+    lock = call_locked(_table_lock, _locks.setdefault, lock_name, RLock())
+    return call_locked(lock, fn, *args)
 
 
 def _wait_for_imports() -> None:

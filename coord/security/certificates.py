@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from datetime import UTC, datetime
+from datetime import datetime
 from enum import Enum
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple
@@ -135,7 +135,10 @@ def _parse_time(element: Element) -> datetime:
     text = element.content.decode("ascii")
     if element.tag == _UTC_TIME:  # The year has two digits, and is between 1950 and 2049.
         text = ("19" if text >= "50" else "20") + text
-    return datetime.strptime(text, "%Y%m%d%H%M%SZ").replace(tzinfo=UTC)
+    if not re.fullmatch(r"\d{12,14}Z", text):
+        raise ValueError(f"expected a time of the form YYYYMMDDHHMMSSZ, got {text!r}")
+    # `strptime` takes locks and imports a module, so a fork during that call could hang the child.
+    return datetime.fromisoformat(f"{text[:8]}T{text[8:]}")
 
 
 def _signed_fields(certificate: bytes) -> list[Element]:

@@ -27,8 +27,7 @@ _table_lock = RLock()
 def import_on_first_use(name: str) -> ModuleType:
     """Import the module `name`. An import statement may follow, so that type checkers see its names.
 
-    That module must not call this function while it is being imported, because a fork takes the locks in the
-    opposite order.
+    That module must not call this function while it is being imported; see `call_between_forks`.
     """
     return call_between_forks(name, import_module, name)
 
@@ -36,19 +35,19 @@ def import_on_first_use(name: str) -> ModuleType:
 def call_between_forks(lock_name: str, fn: Callable[..., T], *args: object) -> T:
     """Return ``fn(*args)``. Forks, and other calls with the same `lock_name`, wait until it has returned.
 
-    `fn` must not call this function or `import_on_first_use`.
+    `fn` must not call this function or `import_on_first_use`: a fork takes the locks in the opposite order.
     """
     lock = call_locked(_table_lock, _locks.setdefault, lock_name, RLock())
     return call_locked(lock, fn, *args)
 
 
-def _wait_for_imports() -> None:
+def _acquire_all_locks() -> None:
     _table_lock.acquire()
     for lock in _locks.values():
         lock.acquire()
 
 
-def _allow_imports() -> None:
+def _release_all_locks() -> None:
     try:
         for lock in _locks.values():
             lock.release()
@@ -66,5 +65,5 @@ def _reset_after_fork() -> None:
 # `logging`, which the import may need.
 if hasattr(os, "register_at_fork"):  # Windows has no fork
     os.register_at_fork(
-        before=_wait_for_imports, after_in_parent=_allow_imports, after_in_child=_reset_after_fork
+        before=_acquire_all_locks, after_in_parent=_release_all_locks, after_in_child=_reset_after_fork
     )

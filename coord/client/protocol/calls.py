@@ -86,6 +86,7 @@ class Call:
         "repeatable",
         "reply",
         "sent_at",
+        "silent_connections",
         "waiter",
         "watch",
         "xid",
@@ -113,6 +114,7 @@ class Call:
         self.watch = watch  # the kind, path and receiver of the watch that the request sets
         self.xid = 0
         self.sent_at = -inf
+        self.silent_connections = 0  # how many connections in a row have fallen silent before the reply
         self.abandoned = False
         self.is_liveness_check = False
         self.finished = False

@@ -136,6 +136,8 @@ class ScriptedServer:
         self.pause = 0.0  # seconds before each reply
         self.unanswered: set[int] = set()
         """The opcodes that get no reply, as at a follower without a leader."""
+        self.too_large: set[int] = set()
+        """The opcodes whose reply the network drops, so that nothing more arrives on that connection."""
         self.unknown: set[int] = set()
         """The opcodes that are refused as by an older Apache ZooKeeper, which then closes the connection."""
         self.errors: dict[int, int] = {}  # opcode -> the error code of its replies
@@ -205,6 +207,7 @@ class ScriptedServer:
         self._streams.add(stream)
         frames = FrameBuffer(RECORD_BYTES_MAX)
         is_connected = False
+        is_blocked = False
         try:
             while data := await stream.receive_some(65536):
                 if not is_connected and data.startswith(b"srvr"):
@@ -223,12 +226,14 @@ class ScriptedServer:
                             pack_frame(pack_reply_header(Xid.PING, 0, SHUTDOWN_NOTICE_ERROR))
                         )
                         return
+                    if is_connected and struct.unpack_from(">ii", frame)[1] in self.too_large:
+                        is_blocked = True
                     answer = self._answer(frame) if is_connected else self._handshake(frame, host)
                     is_connected = True
                     if answer is None:
                         return
                     await trio.sleep(self.pause)
-                    if answer and not self.silent:
+                    if answer and not (self.silent or is_blocked):
                         async with self._sending:
                             await stream.send_all(answer)
                     if answer[8:] == _UNKNOWN_OPCODE:

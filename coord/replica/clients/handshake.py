@@ -36,7 +36,7 @@ from coord.replica.clients.session_tracker import creation_zxid, is_local, is_re
 from coord.replica.clients.unreplicated_sessions import LocalSessions, ReadOnlyMode
 from coord.replica.interfaces import ConnectionPhase
 from coord.replica.members.replica_messages import RevalidateSessions, send_to_leader
-from coord.wire.frames import recognize_four_letter_word
+from coord.wire.frames import PROXY_HEADERS, PROXY_REFUSAL, recognize_four_letter_word
 from coord.wire.records import WRITES, ConnectRequest, CreateSessionRequest, Op, in_hex
 from coord.zab.history import epoch_of
 
@@ -86,6 +86,8 @@ class Handshakes:
             connection.close(
                 "received an HTTP request, but the client port supports only the ZooKeeper protocol"
             )
+        elif first.startswith(PROXY_HEADERS):
+            connection.close(PROXY_REFUSAL)
         elif first.startswith(b"\x16\x03"):
             connection.close(
                 "the client uses TLS, but this port does not (secureClientPort, client.portUnification)"

@@ -58,7 +58,7 @@ from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected,
 from coord.server.network.member_sockets import CONNECT_ERRORS, describe_connect_error
 from coord.server.network.member_tls import MemberTls, OnAnswer, ignore_answer
 from coord.server.network.tls_layer import HANDSHAKE_RECORD
-from coord.wire.frames import pack_frame
+from coord.wire.frames import PROXY_HEADERS, PROXY_REFUSAL, pack_frame
 from coord.wire.jute import INT
 
 VERSION: Final = 2
@@ -382,6 +382,8 @@ async def receive_frame(stream: trio.abc.Stream, limit: int = PEER_HANDSHAKE_BYT
     head = await _receive_exactly(stream, INT.size)
     if head[0] == HANDSHAKE_RECORD:
         raise PeerRejected("the peer uses TLS, but this member does not (sslQuorum, portUnification)")
+    if head in PROXY_HEADERS:
+        raise PeerRejected(PROXY_REFUSAL)
     (length,) = INT.unpack(head)
     if length == _ZOOKEEPER_PREFIX:
         raise PeerRejected("the peer is a ZooKeeper server")

@@ -20,6 +20,8 @@ data:
     tickTime=2000
     dataDir=/data
     clientPort=2181
+    # Behind a sidecar or a load balancer, all clients have one address, so this is a member's total.
+    maxClientCnxns=2000
     memberSecretFile=/members/secret
     4lw.commands.whitelist=srvr,mntr,ruok,isro,ydld
     admin.serverPort=8080

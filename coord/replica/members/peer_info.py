@@ -101,6 +101,9 @@ class PeerInfo:
     asks_for_id: bool = False
     """Whether it only wants the other side's `ensemble`, and then closes the connection."""
 
+    source: str = ""
+    """The IP address from which it has opened this connection. A sidecar hides that from the other side."""
+
     def encode(self) -> dict[str, object]:
         return {_WIRE_KEYS.get(name, name): value for name, value in asdict(self).items()}
 

@@ -86,6 +86,12 @@ def scalable() -> Any:
     return found
 
 
+@pytest.mark.parametrize("file", ["coord.yaml", "scalable.yaml"])
+def test_the_limit_of_connections_suits_clients_behind_a_sidecar(file: str) -> None:
+    (settings,) = [item for item in yaml.safe_load_all((DIRECTORY / file).read_text()) if "data" in item]
+    assert "maxClientCnxns=2000" in settings["data"]["zoo.cfg"].splitlines()
+
+
 def test_applying_scalable_again_neither_scales_nor_restarts() -> None:
     assert "replicas" not in scalable()
     assert scalable()["updateStrategy"] == {"type": "OnDelete"}

@@ -12,6 +12,7 @@ UNCHANGED = {key: f"the {key}" for key in TEXT_KEYS.split()} | {
     "dials_back": True,
     "heartbeats": True,
     "asks_for_id": True,
+    "source": "10.244.0.10",
 }
 INFO = PeerInfo(
     feature_level=2,

@@ -8,6 +8,7 @@ admin.serverPort=8080
 admin.serverAddress=0.0.0.0
 reconfigEnabled=true
 quorumListenOnAllIPs=true
+maxClientCnxns=2000
 {{- with .Values.superuser.digest }}
 DigestAuthenticationProvider.superDigest=super:{{ . }}
 {{- end }}

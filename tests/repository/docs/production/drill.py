@@ -1,4 +1,4 @@
-"""Follows "Set up production", and then the runbook, while an application holds a lock and writes.
+"""Follows "Set up production", an upgrade and the runbook, while an application holds a lock and writes.
 
 All commands come from the pages. This program adds what they say in prose, the failures and the checks.
 It must run in its own PID namespace, whose end stops all servers.
@@ -38,6 +38,15 @@ ISSUE = "Issue the members' certificates"
 INSTALL = "Install the members"
 BACKUP = "Start the daily backup"
 RENEW = "Renew a certificate"
+ROTATION = [
+    "Create the new CA",
+    "Trust both CAs",
+    "Reissue all certificates",
+    "Remove the old CA from the members",
+    "Remove the old CA from the applications",
+]
+UPGRADES = (ROOT / "docs" / "howto" / "upgrades.md").read_text(encoding="utf-8")
+UPGRADE_SCRIPTS = [block.text for block in blocks(UPGRADES) if block.title == "Upgrade under systemd"]
 NAMES = ["zk1", "zk2", "zk3"]
 CREDENTIALS = MACHINES / "admin" / "home" / "credentials"
 
@@ -113,13 +122,13 @@ class Drill:
     def _script(self, title: str, name: str, member: str) -> str:
         script = re.sub(r"\Aname=zk1.*", f"name={name} id={member}", SCRIPTS[title])
         if "pip install" in script:
-            reuse = "install -D $(which installed-coord) /opt/coord/bin/coord"
-            script = replaced(script, r"python3 -m venv /opt/coord\n/opt/coord/bin/pip install .*", reuse)
+            reuse = "install -D $(which installed-pip) /opt/coord/bin/pip"
+            script = replaced(script, "python3 -m venv /opt/coord", reuse)
         return script
 
     def set_up(self) -> None:
         for title in SCRIPTS:
-            if title != RENEW:
+            if title not in (RENEW, *ROTATION):
                 self.follow_page(title)
 
     def add_machine(self, name: str, member: int) -> None:
@@ -225,9 +234,50 @@ class Drill:
     def renew_certificates(self) -> None:
         self.follow_page(ISSUE)
         self.follow_page(RENEW)
-        assert self._followed == SCRIPTS.keys()
         for name in NAMES:
             wait_until(partial(presents_latest_certificate, name), f"{name} has reloaded it", interval=0.5)
+
+    def rotate_the_ca(self, application: Application) -> None:
+        """Make two mistakes on the way, and a backup after each step."""
+        create, trust, reissue, remove, forget = ROTATION
+        self.follow_page(create)
+        self.follow_page(create)
+        self.follow_page(ISSUE)
+        self._check_refusal(RENEW, "member.pem")
+        self.follow_page(trust)
+        self._check_refusal(remove, "ca.pem")
+        self.back_up(application)
+        self.renew_certificates()
+        self.follow_page(reissue)
+        self.back_up(application)
+        self.follow_page(remove)
+        self.follow_page(forget)
+        self.back_up(application)
+        assert self._followed == SCRIPTS.keys()
+        new_ca = (CREDENTIALS / "ca.pem").read_text()
+        assert new_ca.count("BEGIN CERTIFICATE") == 1
+        for name in NAMES:
+            assert self.machines[name].run("cat /etc/coord/ca.pem") == new_ca
+
+    def _check_refusal(self, title: str, file: str) -> None:
+        installed = self.zk1.run(f"cat /etc/coord/{file}")
+        assert self.zk1.attempt(f"set +e\n{SCRIPTS[title]}").returncode != 0
+        assert self.zk1.run(f"cat /etc/coord/{file}") == installed
+
+    def upgrade(self) -> None:
+        """Upgrade and restart each member, with a strict umask and a unit that the operator has edited."""
+        install, restart = UPGRADE_SCRIPTS
+        unit = "/etc/systemd/system/coord.service"
+        edit = "ReadWritePaths=/log"
+        for name in NAMES:
+            machine = self.machines[name]
+            machine.run(f"sed -i 's|^#ReadWritePaths=.*|{edit}|' {unit}")
+            assert f"\n-{edit}\n" in machine.run(f"set +e; umask 027\n{install}")
+            assert edit in machine.run(f"cat {unit}")
+            former_pid = machine.server_pid
+            machine.run(f"umask 027\n{restart}")
+            assert machine.server_pid != former_pid
+        self.check_voters(NAMES)
 
     def replace_a_machine(self) -> None:
         self.machines["zk2"].lose()
@@ -275,6 +325,9 @@ class Drill:
         application.check_undisturbed()
         self.back_up(application)
         self.renew_certificates()
+        application.check_undisturbed()
+        self.rotate_the_ca(application)
+        self.upgrade()
         application.check_undisturbed()
         self.replace_a_machine()
         application.check_undisturbed()

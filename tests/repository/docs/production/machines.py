@@ -1,7 +1,7 @@
 """Fresh machines for the page "Set up production": hosts that also have their own files and users.
 
 A machine's changes to the system directories go to overlays in memory, so the real ones stay as they are.
-`systemctl` and `scp` are stand-ins, and /opt/coord gets the coord that runs the test.
+`systemctl`, `sudo`, `scp` and pip are stand-ins, and /opt/coord gets the coord that runs the test.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ _PROGRAMS: Final = {
     "systemctl": f'exec {shlex.join([sys.executable, str(Path(__file__).with_name("systemctl.py"))])} "$@"',
     "scp": f'host=${{@: -1}}; host=${{host#root@}}; cp "${{@:1:$#-1}}" {MACHINES}/${{host%:}}/home',
     "installed-coord": f'exec {shlex.join(["env", f"PYTHONPATH={ROOT}", sys.executable])} -m coord "$@"',
+    "installed-pip": "cp --remove-destination $(which installed-coord) /opt/coord/bin/coord",
+    "sudo": 'exec "$@"',
 }
 _BOOT: Final = f"""
 for directory in /etc /opt /usr/local/bin; do

@@ -97,6 +97,8 @@ def main(verb: str, *arguments: str) -> None:
     if verb == "enable":
         subprocess.run([shutil.which("systemctl", path=os.defpath), "--root=/", verb, *arguments], check=True)
         return
+    if verb == "daemon-reload":  # each command reads the units again
+        return
     assert verb in ("start", "stop", "restart"), verb
     for unit in (Unit(name) for name in arguments if name != "--no-block"):
         if verb != "start":

@@ -222,7 +222,7 @@ class Drill:
     def back_up(self, application: Application) -> None:
         written = len(application.acknowledged)
         self.type("coord --server zk1 sync /")
-        self.zk1.run("rm /var/lib/coord-backups/*")
+        self.zk1.run("rm -rf /var/lib/coord-backups/* ~/restored")
         self._run_section(BACKUP, "zk1", "1")
         restore = (
             "cd; echo dataDir=restored > restored.cfg; coord restore /var/lib/coord-backups/* restored.cfg"

@@ -8,7 +8,9 @@ admin.serverPort=8080
 admin.serverAddress=0.0.0.0
 reconfigEnabled=true
 quorumListenOnAllIPs=true
+{{- if not (join "\n" .Values.extraConfig | regexMatch "(?m)^maxClientCnxns=") }}
 maxClientCnxns=2000
+{{- end }}
 {{- with .Values.superuser.digest }}
 DigestAuthenticationProvider.superDigest=super:{{ . }}
 {{- end }}

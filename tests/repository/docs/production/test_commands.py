@@ -37,6 +37,11 @@ class Site:
         environment = {"HOME": str(self.home), "PATH": os.environ["PATH"]}
         return subprocess.run(["bash", "-c", script], cwd=ROOT, env=environment).returncode
 
+    def append_revocation_list(self, file):
+        (self.credentials / "crl.cnf").write_text("[ca]\ndatabase=index\n")
+        options = "-config crl.cnf -name ca -keyfile ca.key -cert ca.pem -md sha256 -crldays 1"
+        assert self.run(f"cd ~/credentials; touch index; openssl ca -gencrl {options} >> {file}") == 0
+
     def renews(self):
         assert self.follow("Issue the members' certificates") == 0
         status = self.follow("Renew a certificate")
@@ -56,17 +61,24 @@ def site(tmp_path):
 
 
 def test_a_renewal_needs_a_trusted_ca_and_keeps_revocation_lists(site):
-    gencrl = "openssl ca -gencrl -config crl.cnf -name ca -keyfile ca.key -cert ca.pem -md sha256 -crldays 1"
-    (site.credentials / "crl.cnf").write_text("[ca]\ndatabase=index\n")
-    assert site.run(f"cd ~/credentials; touch index; {gencrl} >> ~/etc/ca.pem") == 0
+    site.append_revocation_list("~/etc/ca.pem")
     trusted = (site.installed / "ca.pem").read_text()
     assert site.renews()
     assert site.follow("Create the new CA") == 0
     assert not site.renews()
+    assert site.follow("Trust both CAs") != 0, "the new CA has no revocation list"
     assert (site.installed / "ca.pem").read_text() == trusted
+    site.append_revocation_list("new-ca.pem")
+    assert site.follow("Create the new CA") == 0
     assert site.follow("Trust both CAs") == 0
     assert site.renews()
     assert (site.installed / "ca.pem").read_text().endswith(trusted)
+
+
+def test_a_rotation_needs_no_revocation_list_if_the_member_has_none(site):
+    assert site.follow("Create the new CA") == 0
+    assert site.follow("Trust both CAs") == 0
+    assert site.renews()
 
 
 def test_a_failed_issue_keeps_the_previous_file_and_copies_nothing(site):

@@ -23,22 +23,25 @@ from coord.version import __version__ as __version__
 
 if TYPE_CHECKING:
     from coord.public_names import *  # noqa: F403  it has `__all__`
+    from coord.public_names import __all__ as __all__
 
+if not TYPE_CHECKING:  # a type checker would accept every name
 
-def __getattr__(name: str) -> Any:
-    """Import the public names on first use. They need trio, which takes longer to import than all of ``coord
-    --help`` takes to run."""
-    if name.startswith("__") and name != "__all__":
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from importlib import import_module
+    def __getattr__(name: str) -> Any:
+        """Import the public names on first use. They need trio, which takes longer to import than all of
+        ``coord --help`` takes to run."""
+        if name.startswith("__") and name != "__all__":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from importlib import import_module
 
-    names = vars(import_module("coord.public_names"))
-    if "__all__" in names:  # otherwise that module is still being imported, and needs a submodule
-        globals().update({key: value for key, value in names.items() if key == "__all__" or key[:2] != "__"})
-    if name not in globals():
-        raise import_module("coord.internal.usage_hints").missing_name_error(__name__, name, "coord.recipes")
-    return globals()[name]
+        module = import_module("coord.public_names")
+        if "__all__" in vars(module):  # otherwise that module is still being imported, and needs a submodule
+            keys = [key for key in vars(module) if key == "__all__" or not key.startswith("__")]
+            globals().update({key: getattr(module, key) for key in keys})  # `getattr` resolves a lazy import
+        if name not in globals():
+            hints = import_module("coord.internal.usage_hints")
+            raise hints.missing_name_error(__name__, name, "coord.recipes")
+        return globals()[name]
 
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__getattr__("__all__")})
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__getattr__("__all__")})

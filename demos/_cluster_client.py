@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 import trio
-from trio_util import AsyncValue
 
 import coord
+from coord.internal.async_values import AsyncValue
 from coord.recipes import Broker, BrokerRegistry, Listener, TopicPartition, Topics, TopicsView
 
 Json = dict[str, Any]

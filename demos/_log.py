@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import trio
-from trio_util import AsyncValue
 
 import coord
+from coord.internal.async_values import AsyncValue
 from coord.recipes import (
     Broker,
     BrokerRegistry,

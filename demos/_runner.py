@@ -41,8 +41,8 @@ from pathlib import Path
 from typing import IO, Final, NamedTuple, TypeVar
 
 import trio
-from trio_util import AsyncValue
 
+from coord.internal.async_values import AsyncValue
 from coord.internal.child_python import child_environment, module_command
 from coord.internal.system.files import temporary_directory
 from coord.internal.system.pipes import wait_for_end_of_input

@@ -18,9 +18,9 @@ from typing import Final, NamedTuple
 from unittest.mock import patch
 
 import trio
-from trio_util import AsyncValue
 
 import coord
+from coord.internal.async_values import AsyncValue
 from coord.recipes import RateLimiter
 from coord.testing import embedded_server
 

@@ -10,9 +10,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from trio_util import AsyncBool, AsyncValue
-
 from coord import Client, Events, Guard, Janitor, LazyClient, LiveSession, States, Transaction, Watch
+from coord.internal.async_values import AsyncBool, AsyncValue
 from coord.recipes import lazy_names
 
 # fmt: off

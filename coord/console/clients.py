@@ -20,10 +20,10 @@ from contextlib import asynccontextmanager
 from typing import Final, NamedTuple
 
 import trio
-from trio_util import AsyncValue
 
 from coord import Client, CoordError
 from coord.console.errors import ApiError
+from coord.internal.async_values import AsyncValue
 
 Credentials = tuple[tuple[str, str], ...]
 """Pairs of a scheme and a secret, such as ("digest", "ann:secret"). Empty for an anonymous user."""

@@ -14,7 +14,8 @@ from operator import eq
 from typing import Any, Final, TypeVar
 
 import trio
-from trio_util import AsyncBool, AsyncValue
+
+from coord.internal.async_values import AsyncBool, AsyncValue
 
 T = TypeVar("T")
 

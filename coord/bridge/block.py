@@ -99,6 +99,7 @@ class Block(Generic[T]):
 
     def exit(self, error: BaseException | None, deadline: float = inf) -> TaskCall[bool]:
         """Start exiting the manager. `error` is the exception that the body raised, if any."""
+        self.caller.has_ended = True  # at once, because the exit does not need the caller's event loop
         self._portal.post(self._end_body, error, deadline)
         return self.task
 

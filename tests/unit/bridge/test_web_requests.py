@@ -81,7 +81,7 @@ def test_a_task_is_not_stopped_by_one_of_its_own_event_loop(zk: Client) -> None:
     first, second = asyncio.run(requests())
     assert first is None
     assert isinstance(second, RuntimeError)
-    assert "another task in this event loop" in str(second)
+    assert "a task in this event loop" in str(second)
     with lock as grant:
         grant.ensure()
 

@@ -20,6 +20,7 @@ class PlanNotes:
 
     def for_replication(self, topic: str, replication: int) -> Iterator[str]:
         yield from self._dead_targets("Make a plan with")
+        yield from self._targets_without_a_rack()
         if not self.moves:
             yield (
                 f"there is nothing to move: the replication factor of {topic} is already {replication}, "
@@ -35,6 +36,7 @@ class PlanNotes:
     ) -> Iterator[str]:
         """`targets` has the replicas of every partition after its pending move."""
         yield from self._dead_targets("Add")
+        yield from self._targets_without_a_rack()
         affected = {key.topic for key, ids in targets.items() if fill or not set(drain).isdisjoint(ids)}
         for topic in sorted(affected.intersection(deleting)):
             yield f"the plan skips the topic {topic}, because it is being deleted"
@@ -59,6 +61,15 @@ class PlanNotes:
             yield (
                 f"warning: the plan does not know the rack of the dead {name_brokers(dead)}, so it may put "
                 "two replicas of a partition into one rack. To avoid that, plan when all brokers are running."
+            )
+
+    def _targets_without_a_rack(self) -> Iterator[str]:
+        targets = {broker for move in self.moves for broker in move.target}
+        unknown = sorted(broker for broker, rack in self.racks.items() if broker in targets and not rack)
+        if unknown and any(self.racks.values()):
+            yield (
+                f"warning: the plan does not know the rack of the {name_brokers(unknown)}, so it may put two "
+                "replicas of a partition into one rack. To avoid that, register every broker with its rack."
             )
 
     def _limits_of_filling(

@@ -132,23 +132,34 @@ class AcquireContext(_RejectsWith, WarnsIfDropped, AbstractAsyncContextManager[T
 
         return within
 
-    if not TYPE_CHECKING:
+    if not TYPE_CHECKING:  # type checkers would take these methods for correct uses
 
         def __enter__(self) -> NoReturn:
             self._misuse_reported = True
             super().__enter__()
 
-    def __bool__(self) -> NoReturn:
-        self._misuse_reported = True
-        raise TypeError(f"{self._name}() holds nothing until it is entered: use {self._advice}")
+        def __bool__(self) -> NoReturn:
+            self._misuse_reported = True
+            raise TypeError(f"{self._name}() holds nothing until it is entered: use {self._advice}")
 
-    def __await__(self) -> NoReturn:
-        self._misuse_reported = True
-        raise TypeError(f"{self._name}() cannot be awaited: use {self._advice}")
+        def __await__(self) -> NoReturn:
+            self._misuse_reported = True
+            raise TypeError(f"{self._name}() cannot be awaited: use {self._advice}")
 
     @property
     def _advice(self) -> str:
         return f"`async with ….{self._name.rpartition('.')[2]}() as grant:`"
+
+
+class _ConditionalContext(AcquireContext[T_co]):
+    """An `AcquireContext` whose block also runs if nothing is granted, and must test what it gets."""
+
+    def __call__(self, fn: Callable[..., Awaitable[T]]) -> NoReturn:
+        self._misuse_reported = True
+        raise TypeError(
+            f"{self._name}() cannot decorate a function, which would run even if nothing is granted: use "
+            f"{self._advice} and `if grant:`"
+        )
 
 
 def check_client(zk: object, what: str) -> None:
@@ -175,6 +186,19 @@ def check_permits_not_false(permits: object) -> None:
 
 def acquire_method(acquire: Callable[P, AbstractAsyncContextManager[T]]) -> Callable[P, AcquireContext[T]]:
     """Decorate a method that returns an async context manager, so that it returns an `AcquireContext`."""
+    return _returning(AcquireContext, acquire)
+
+
+def conditional_acquire_method(
+    acquire: Callable[P, AbstractAsyncContextManager[T]],
+) -> Callable[P, AcquireContext[T]]:
+    """Like `acquire_method`, for a block that yields None if nothing is granted. It is no decorator."""
+    return _returning(_ConditionalContext, acquire)
+
+
+def _returning(
+    context: type[AcquireContext[T]], acquire: Callable[P, AbstractAsyncContextManager[T]]
+) -> Callable[P, AcquireContext[T]]:
     name = acquire.__qualname__
     takes_permits = "permits" in signature_of(acquire).parameters
 
@@ -187,12 +211,10 @@ def acquire_method(acquire: Callable[P, AbstractAsyncContextManager[T]]) -> Call
             _check_not_blocking(f"{name}()", () if takes_permits else args[1:], kwargs)
         make_block = functools.partial(acquire, *args, **kwargs)
         if zk is None:  # a composite recipe, whose parts have their own clients
-            return AcquireContext(make_block, name)
+            return context(make_block, name)
         # Observers use this name as a metrics label, so a renamed class keeps it in `_observed_name`.
         recipe_name = getattr(recipe, "_observed_name", None) or recipe.__class__.__name__.lstrip("_")
-        return AcquireContext(
-            make_block, name, functools.partial(Acquisition.track, zk, recipe_name, recipe.path)
-        )
+        return context(make_block, name, functools.partial(Acquisition.track, zk, recipe_name, recipe.path))
 
     return acquiring
 

@@ -1,6 +1,7 @@
 """A plugin does not start with an option that cannot work."""
 
 import asyncio
+import threading
 from math import inf
 
 import pytest
@@ -12,6 +13,7 @@ from coord.contrib.apscheduler import OnceExecutor
 from coord.contrib.celery import Scheduler
 from coord.contrib.starlette import lifespan
 from coord.testing import server_in_thread
+from tests.support.waiting import WAIT_SECONDS
 
 MISTAKES = [
     ({"timeout": "30"}, TypeError),
@@ -44,7 +46,12 @@ def test_an_executor_does_not_start(hosts, options, error):
 
 @pytest.mark.parametrize(
     ("options", "error"),
-    [({"remember": None}, TypeError), ({"remember": inf}, ValueError), ({"path": "/a//b"}, BadArguments)],
+    [
+        ({"remember": None}, TypeError),
+        ({"remember": inf}, ValueError),
+        ({"path": "/a//b"}, BadArguments),
+        ({"max_workers": "many"}, ValueError),
+    ],
 )
 def test_an_executor_refuses_what_would_fail_each_run(options, error):
     with pytest.raises(error, match=next(iter(options))):
@@ -111,3 +118,17 @@ def test_a_beat_waits_for_a_missing_certificate(hosts, tmp_path, caplog):
     finally:
         scheduler.close()
     assert "ca.pem" in caplog.text
+
+
+def test_an_executor_accepts_its_number_of_threads_as_text(hosts):
+    executor = {"class": "coord.contrib.apscheduler:OnceExecutor", "path": "/jobs", "server": hosts}
+    options = {"apscheduler.executors.default": executor | {"max_workers": "2"}}
+    scheduler = BackgroundScheduler(options, timezone="UTC")
+    together = threading.Barrier(3)
+    for name in ("a", "b"):
+        scheduler.add_job(together.wait, id=name, args=[WAIT_SECONDS], misfire_grace_time=None)
+    scheduler.start()
+    try:
+        together.wait(WAIT_SECONDS)
+    finally:
+        scheduler.shutdown()

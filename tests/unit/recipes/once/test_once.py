@@ -404,3 +404,15 @@ async def test_errors_have_a_message(zk: Client) -> None:
     with pytest.raises(ValueError, match=f"{PATH} does not contain a job record"):
         async with Once(zk, PATH).turn("monday"):
             pytest.fail("this is no job")
+
+
+async def test_a_turn_cannot_decorate_a_function(hosts: str) -> None:
+    """The function would also run if the turn is done. A subclass's name must not matter."""
+
+    class Nightly(Once):
+        pass
+
+    async with coord.connect(hosts) as zk:
+        for recipe in (Once, Nightly):
+            with pytest.raises(TypeError, match="would run even if nothing is granted"):
+                recipe(zk, PATH).turn("monday")(trio.sleep)

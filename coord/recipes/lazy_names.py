@@ -22,7 +22,7 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.counter": "INT32 INT64 TEXT Counter",
     "coord.recipes.cyclic_barrier.member": "BarrierMember",
     "coord.recipes.cyclic_barrier.recipe": "CyclicBarrier",
-    "coord.recipes.decorators": "with_lock with_semaphore",
+    "coord.recipes.decorators": "with_lock with_lock_or_skip with_semaphore",
     "coord.recipes.double_barrier": "DoubleBarrier",
     "coord.recipes.election": "Election",
     "coord.recipes.kafka.brokers": "BrokerRegistry Registration",

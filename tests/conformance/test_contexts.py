@@ -30,7 +30,7 @@ PROGRAMS = {
     "cache_condition": "CachedTree.until",
     "lease_clock": "Lease.__init__ MultiLease.__init__",
     "timetable_clock": "Timetable.__init__",
-    "decorator_path": "with_lock with_semaphore",
+    "decorator_path": "with_lock with_lock_or_skip with_semaphore",
     "loss_listener": "",
 }
 """For each program, the methods that call their callbacks through the code that the program runs."""

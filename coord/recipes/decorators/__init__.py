@@ -1,4 +1,4 @@
-"""`with_lock` and `with_semaphore`: decorators that run each call of a function under a lock or a permit.
+"""`with_lock` and its relatives: decorators that run each call of a function under a lock or a permit.
 
 A format string accepts only values whose text is the same in every process, so that all compute one path.
 Equal values have the same text, because an instance of a subclass is formatted as its plain value.
@@ -12,17 +12,20 @@ import functools
 import inspect
 import re
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from contextvars import copy_context
 from datetime import date, datetime
 from functools import partial
 from string import Formatter
-from typing import Any, TypeVar, cast
+from typing import Any, ParamSpec, TypeVar, cast
 from uuid import UUID
+
+import trio
 
 from coord import Client
 from coord.internal.callbacks import check_synchronous, signature_of
+from coord.internal.safe_logger import SafeLogger
 from coord.internal.znode_names import znode_name
 from coord.recipes.base.names import checked_path
 from coord.recipes.decorators.call_binding import ADVICE, CallBinder
@@ -32,6 +35,10 @@ from coord.recipes.semaphore.layout import whole_number
 from coord.recipes.semaphore.semaphore import Semaphore
 
 F = TypeVar("F", bound=Callable[..., Any])
+P = ParamSpec("P")
+T = TypeVar("T")
+
+logger = SafeLogger("recipes")
 
 
 def with_lock(zk: Client, path: str | Callable[..., str], **options: Any) -> Callable[[F], F]:
@@ -43,6 +50,23 @@ def with_lock(zk: Client, path: str | Callable[..., str], **options: Any) -> Cal
     `Lock` and of `Lock.acquire`, such as `timeout`. A call raises the same errors as a block does.
     """
     return _decorator(Lock, "with_lock", zk, path, options)
+
+
+def with_lock_or_skip(
+    zk: Client, path: str | Callable[..., str], **options: Any
+) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[Any, Any, T | None]]]:
+    """Like `with_lock`, but if the lock is busy, the call returns None without running the function.
+
+    Each call makes one attempt, so `wait` and `timeout` raise TypeError. A skip is logged at the level INFO.
+    Every other error propagates, such as `ConnectionLost` if no server answers.
+
+    Use this only for calls that come again. A skip does not prove that another call is running: a crashed
+    holder, a release in progress and a nested call also cause one. `Once` runs a job exactly once per period.
+    """
+    for name in ("wait", "timeout", "blocking"):
+        if name in options:
+            raise TypeError(f"with_lock_or_skip never waits, but got `{name}`: remove it, or use `with_lock`")
+    return _decorator(Lock, "with_lock_or_skip", zk, path, options | {"wait": False}, skips=True)
 
 
 def with_semaphore(
@@ -58,13 +82,16 @@ def with_semaphore(
     return _decorator(Semaphore, "with_semaphore", zk, path, options | {"limit": limit})
 
 
-def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, Any]) -> Callable[[F], F]:
+def _decorator(
+    recipe: Any, api: str, zk: object, path: Any, options: dict[str, Any], *, skips: bool = False
+) -> Callable[[Any], Any]:
     if not hasattr(type(zk), "session"):
         raise TypeError(f"{api} requires a client as its first argument, got {zk!r}")
     modules = (cls.__module__ for cls in type(zk).__mro__)
     if module := next((name for name in modules if name in ("coord.aio", "coord.blocking")), None):
         recipe = getattr(sys.modules[module], recipe.__name__)
     for_acquire = signature_of(recipe.acquire).parameters.keys() - signature_of(recipe).parameters
+    for_acquire.discard("blocking")  # only threads have it, so the decorators take `wait` instead
     acquire_options = {name: value for name, value in options.items() if name in for_acquire}
     construct = functools.partial(recipe, zk, **{k: v for k, v in options.items() if k not in for_acquire})
     construct("/path")  # invalid options raise at import time
@@ -75,16 +102,40 @@ def _decorator(recipe: Any, api: str, zk: object, path: Any, options: dict[str, 
         path_of = _resolver(fn, path)
 
         def guarded(*args: Any, **kwargs: Any) -> Any:
-            with construct(path_of(args, kwargs)).acquire(**acquire_options):
+            call = _GuardedCall(fn, path_of(args, kwargs), may_skip=skips)
+            with call, construct(call.path).acquire(**acquire_options):
+                call.may_skip = False
                 return _checked_result(fn(*args, **kwargs), api)
 
         async def guarded_async(*args: Any, **kwargs: Any) -> Any:
-            async with construct(path_of(args, kwargs)).acquire(**acquire_options):
-                return _checked_result(await fn(*args, **kwargs), api)
+            call = _GuardedCall(fn, path_of(args, kwargs), may_skip=skips)
+            with call:
+                async with construct(call.path).acquire(**acquire_options):
+                    call.may_skip = False
+                    return _checked_result(await fn(*args, **kwargs), api)
 
         return cast(F, functools.wraps(fn)(guarded if module == "coord.blocking" else guarded_async))
 
     return decorate
+
+
+class _GuardedCall:
+    """Surrounds one call of `fn`. While `may_skip` is true, it logs and suppresses `WouldBlock`."""
+
+    def __init__(self, fn: Callable[..., Any], path: str, *, may_skip: bool) -> None:
+        self._fn = fn
+        self.path = path
+        self.may_skip = may_skip
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
+        is_skipped = self.may_skip and isinstance(error, trio.WouldBlock)
+        if is_skipped:
+            name = getattr(self._fn, "__qualname__", type(self._fn).__name__)
+            logger.info("skipped a call of %s, because the lock %s is busy", name, self.path)
+        return is_skipped
 
 
 def _resolver(fn: Callable[..., Any], path: Any) -> Callable[[Any, Any], Any]:

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 from coord.version import __version__ as __version__
 
 if TYPE_CHECKING:
+    from coord import errors as errors
     from coord.public_names import *  # noqa: F403  it has `__all__`
     from coord.public_names import __all__ as __all__
 

@@ -26,6 +26,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from functools import partial
 from math import inf
 from types import CodeType, FrameType
 from typing import Any, Final, Generic, NamedTuple, TypeVar
@@ -77,7 +78,9 @@ class Block(Generic[T]):
     ) -> None:
         self._portal = portal
         self._open_manager = open_manager
-        self.caller: Final = Caller(owner)  # identifies the owner for the recipes' deadlock detection
+        self.caller: Final = Caller(owner, partial(_refuse_soon, ref(self)))
+        """Identifies the owner for the recipes' deadlock detection."""
+        self.refusal: RuntimeError | None = None
         self._on_lost = on_lost
         self._body_ended = trio.Event()
         self.ended = trio.Event()
@@ -121,6 +124,11 @@ class Block(Generic[T]):
         """End the block without waiting for its body. Called when the portal closes."""
         self._abandoned = True
         self._end_body(ClientClosed(), inf)
+
+    def _refuse(self, error: RuntimeError) -> None:
+        if self not in self._portal.blocks and not self.enter_future.done():
+            self.refusal = error
+            self.task.scope.cancel()
 
     def _end_body_in_order(self, error: BaseException | None) -> None:
         """A finalizer ends nested blocks from the inside out. Each must wait for the one before it, or a
@@ -184,6 +192,12 @@ class Block(Generic[T]):
         return self._error or cancellation
 
 
+def _refuse_soon(reference: ref[Block[Any]], error: RuntimeError) -> None:
+    """The reference is weak, because contexts keep a `Caller` long after its block has ended."""
+    if (block := reference()) is not None:
+        block._portal.post(block._refuse, error)
+
+
 async def _exit_manager(manager: ContextManager[Any], error: BaseException | None) -> bool:
     kind, trace = (None, None) if error is None else (type(error), error.__traceback__)
     if isinstance(manager, AbstractAsyncContextManager):
@@ -224,7 +238,7 @@ class EnterFuture(CallFuture[T], Generic[T]):
     def on_task_done(self, task: TaskCall[bool]) -> None:
         """Fail this future if the block's task has ended without delivering a value."""
         if not self.done():
-            self.set_error(task.exception() or CancelledError())
+            self.set_error(self._block.refusal or task.exception() or CancelledError())
 
 
 FrameKey = tuple[int, CodeType]

@@ -19,6 +19,7 @@ BLOCKS = {
     "Semaphore": lambda api, zk: api.Semaphore(zk, PATH, 1),
     "Election": lambda api, zk: api.Election(zk, PATH).lead(),
     "Once": lambda api, zk: api.Once(zk, PATH).turn("monday"),
+    "parallel Once": lambda api, zk: api.Once(zk, PATH, parallel=True).turn("monday"),
     "DoubleBarrier": lambda api, zk: api.DoubleBarrier(zk, PATH, 1).enter(),
     "CyclicBarrier": lambda api, zk: api.CyclicBarrier(zk, PATH, 1).enter(),
 }
@@ -92,6 +93,51 @@ def test_a_wait_behind_a_waiting_task_is_refused(world, zk):
     asyncio.run(main())
 
 
+def test_a_task_that_queues_after_the_call_has_begun_ends_it(world, zk):
+    """The task may still get its znode first, because the two clients have different connections."""
+
+    def release_once_the_call_waits():
+        wait_until(lambda: len(zk.children(PATH)) == 2)
+        first.release()  # so that the task's `MultiLock` goes on to `PATH`
+
+    async def take_both(client):
+        async with aio.MultiLock(aio.Lock(client, "/first"), aio.Lock(client, PATH)):
+            pass
+
+    async def main():
+        async with aio.connect(world.hosts) as client:
+            waiter = asyncio.create_task(take_both(client))
+            await asyncio.to_thread(wait_until, lambda: len(zk.children("/first")) == 2)
+            releaser.start()
+            with pytest.raises(RuntimeError, match=REFUSAL):
+                enter(blocking.Lock(zk, PATH))
+            second.release()
+            await waiter
+
+    first, second = (blocking.Lock(zk, path).acquire() for path in ("/first", PATH))
+    releaser = threading.Thread(target=release_once_the_call_waits)
+    asyncio.run(main())
+    releaser.join()
+    assert enter(blocking.Lock(zk, PATH)) == "entered"
+
+
+@pytest.mark.parametrize("recipe", ["Lock", "Once"])
+def test_a_task_may_queue_behind_a_blocking_holder_in_its_loop(world, zk, recipe):
+    async def wait():
+        async with aio.connect(world.hosts) as client, BLOCKS[recipe](aio, client):
+            pass
+
+    async def main():
+        with BLOCKS[recipe](blocking, zk) as grant:
+            waiter = asyncio.create_task(wait())
+            queue = grant.path.rpartition("/")[0]
+            await asyncio.to_thread(wait_until, lambda: len(zk.children(queue)) == 2)
+            grant.ensure()
+        await waiter
+
+    asyncio.run(main())
+
+
 def test_a_call_with_a_limit_is_not_refused(world, zk):
     async def action(_):
         lock = blocking.Lock(zk, PATH)
@@ -136,8 +182,12 @@ def test_another_thread_may_wait(world, zk, has_own_loop):
 
 @pytest.mark.parametrize(
     "block_of",
-    [lambda api, zk: api.ReadWriteLock(zk, PATH).read, lambda api, zk: api.Semaphore(zk, PATH, 2)],
-    ids=["read lock", "semaphore"],
+    [
+        lambda api, zk: api.ReadWriteLock(zk, PATH).read,
+        lambda api, zk: api.Semaphore(zk, PATH, 2),
+        lambda api, zk: api.Once(zk, PATH, parallel=True).turn(api.__name__),
+    ],
+    ids=["read lock", "semaphore", "another turn"],
 )
 def test_a_call_that_need_not_wait_succeeds(world, zk, block_of):
     async def action(_):

@@ -19,7 +19,7 @@ from importlib import import_module
 from typing import Final
 
 from . import __path__ as package_paths
-from ._ending import ends_quietly
+from ._support.ending import ends_quietly
 
 DEFAULT: Final = "broker_cluster"
 

@@ -21,7 +21,7 @@ import coord
 from coord.recipes import Barrier, BarrierLost, CyclicBarrier
 from coord.testing import embedded_server
 
-from ._runner import Runner, report, run_demo
+from ._support.runner import Runner, report, run_demo
 
 SURVIVORS: Final = ("anna", "bert")
 SLOW: Final = "carl"

@@ -11,7 +11,8 @@ leaders. The brokers hold a replicated log in memory, and a producer appends to 
 - All brokers and servers restart, the preferred leaders take over again, and a topic is deleted.
 - The producer stops, and every acknowledged message is read back from all in-sync replicas.
 
-`_log` has the broker, and `_scenario` has the steps. The exit status is 0 only if all checks have passed.
+`_support.log` has the broker, and `_support.scenario` has the steps. The exit status is 0 only if
+all checks have passed.
 
 Synopsis::
 
@@ -37,15 +38,15 @@ import coord
 from coord.internal.system import why_unavailable
 from coord.testing import local_ensemble
 
-from ._broker import BrokerProcess
-from ._ending import INTERRUPTED, ends_quietly
-from ._kafka import KafkaCluster, fetch_kafka
-from ._maven import JarsMissing
-from ._monitor import ClusterMonitor
-from ._processes import BrokerProcesses, DemoCluster
-from ._runner import cancel_on_signal, redirect_warnings, run_interruptibly
-from ._scenario import KafkaScenario, Scenario
-from ._view import INTRODUCTION, WITH_KAFKA, can_show_live, make_view, verdict
+from ._support.broker import BrokerProcess
+from ._support.ending import INTERRUPTED, ends_quietly
+from ._support.kafka import KafkaCluster, fetch_kafka
+from ._support.maven import JarsMissing
+from ._support.monitor import ClusterMonitor
+from ._support.processes import BrokerProcesses, DemoCluster
+from ._support.runner import cancel_on_signal, redirect_warnings, run_interruptibly
+from ._support.scenario import KafkaScenario, Scenario
+from ._support.view import INTRODUCTION, WITH_KAFKA, can_show_live, make_view, verdict
 
 SERVERS: Final = 3
 TICK_SECONDS: Final = 0.5

@@ -25,7 +25,7 @@ import coord
 from coord.recipes import watch_config
 from coord.testing import embedded_server
 
-from ._runner import Runner, report, run_demo
+from ._support.runner import Runner, report, run_demo
 
 SERVICES: Final = ("anna", "bert", "carl")
 SESSION_SECONDS: Final = 10.0

@@ -24,7 +24,7 @@ import trio
 import coord
 from coord.recipes import Lock
 
-from ._ported import report, run_demo
+from ._support.ported import report, run_demo
 
 if TYPE_CHECKING:
     from kazoo.client import KazooClient

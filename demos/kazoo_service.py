@@ -25,7 +25,7 @@ import trio
 import coord
 from coord.recipes import Election, Grant
 
-from ._ported import report, run_demo
+from ._support.ported import report, run_demo
 
 if TYPE_CHECKING:
     from kazoo.client import KazooClient

@@ -24,7 +24,7 @@ from coord.internal.async_values import AsyncValue
 from coord.recipes import RateLimiter
 from coord.testing import embedded_server
 
-from ._runner import Runner, report, run_demo
+from ._support.runner import Runner, report, run_demo
 
 CLOCK_ERRORS: Final = {"anna": 0, "bert": 3600, "carl": -3600}
 """The error of each host's wall clock, in seconds."""

@@ -26,7 +26,7 @@ import coord
 from coord.recipes import Election, Grant
 from coord.testing import embedded_server
 
-from ._runner import Runner, report, run_demo
+from ._support.runner import Runner, report, run_demo
 
 SCHEDULERS: Final = ("anna", "bert", "carl")
 ELECTION: Final = "/scheduler/leader"

@@ -22,7 +22,7 @@ import coord
 from coord.recipes import ItemLost, Queue
 from coord.testing import embedded_server
 
-from ._runner import Runner, report, run_demo
+from ._support.runner import Runner, report, run_demo
 
 PARCELS: Final = tuple(f"parcel-{number:02}" for number in range(1, 11))
 KILLED: Final = ("anna", "bert")

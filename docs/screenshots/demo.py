@@ -13,7 +13,7 @@ import re
 import sys
 from pathlib import Path
 
-from demos._view import SUMMARY_TITLE
+from demos._support.view import SUMMARY_TITLE
 from docs.screenshots.picture import draw
 from tests.integration.cli.terminal import Terminal
 

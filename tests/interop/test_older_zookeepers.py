@@ -10,7 +10,7 @@ import trio
 import coord
 import recipes
 from coord import ConnectionLost, GetData, Unimplemented
-from demos._maven import JarsMissing, fetch_jars, pom_of
+from demos._support.maven import JarsMissing, fetch_jars, pom_of
 from recipes import Cache, Lock, Topics
 from tests.conformance.adapters import ADAPTERS
 from tests.interop.takeover.zookeeper_process import ZooKeeperProcess

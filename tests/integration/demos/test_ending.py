@@ -8,8 +8,8 @@ import signal
 import pytest
 import trio
 
-from demos._ending import ends_quietly
-from demos._runner import redirect_warnings, run_interruptibly
+from demos._support.ending import ends_quietly
+from demos._support.runner import redirect_warnings, run_interruptibly
 from tests.integration.demos.playing import started
 from tests.support.extent import nightly_only
 

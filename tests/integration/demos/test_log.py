@@ -10,11 +10,11 @@ import trio
 
 import coord
 from coord.testing import embedded_server
-from demos._cluster_client import RequestFailed, log_name
-from demos._log import BATCH_MESSAGES, Log, LogBroker
-from demos._producer import Acknowledgement, check_log
-from demos._runner import CheckFailed
-from demos._transport import answer, send
+from demos._support.cluster_client import RequestFailed, log_name
+from demos._support.log import BATCH_MESSAGES, Log, LogBroker
+from demos._support.producer import Acknowledgement, check_log
+from demos._support.runner import CheckFailed
+from demos._support.transport import answer, send
 from recipes import BrokerInfo, BrokerRegistry, Controller, Listener, TopicPartition, Topics
 from tests.support.waiting import until
 

@@ -10,8 +10,8 @@ import trio
 
 import coord
 from coord.testing import embedded_server
-from demos._cluster_client import RequestFailed, log_name
-from demos._log import LogBroker
+from demos._support.cluster_client import RequestFailed, log_name
+from demos._support.log import LogBroker
 from recipes import BrokerInfo, BrokerRegistry, Controller, TopicPartition, Topics
 from tests.support.waiting import until
 

@@ -13,7 +13,7 @@ import trio
 
 from demos import _runner
 from demos.__main__ import main, names, title
-from demos._runner import Runner, run_demo
+from demos._support.runner import Runner, run_demo
 from demos.scheduler import SCHEDULERS
 from tests.integration.demos.playing import COLUMNS, ROOT, marked, started
 from tests.support.extent import nightly_only

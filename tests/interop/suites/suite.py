@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from demos._maven import JarsMissing, fetch_jars
+from demos._support.maven import JarsMissing, fetch_jars
 
 HERE: Final = Path(__file__).parent
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from demos._kafka import SMALL
-from demos._maven import JarsMissing, fetch_jars, pom_of
+from demos._support.kafka import SMALL
+from demos._support.maven import JarsMissing, fetch_jars, pom_of
 from tests.interop.systems.trial import Missing, Trial, output_of
 
 PROGRAMS = Path(__file__).parent / "programs"

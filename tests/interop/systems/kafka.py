@@ -17,8 +17,8 @@ import trio
 from coord import Client
 from coord.recipes import BrokerRegistry, Topics
 from coord.recipes.kafka.records import CONTROLLER, decode_controller
-from demos._kafka import HOST, SESSION_SECONDS, VERSION, KafkaCluster, fetch_kafka
-from demos._maven import JarsMissing
+from demos._support.kafka import HOST, SESSION_SECONDS, VERSION, KafkaCluster, fetch_kafka
+from demos._support.maven import JarsMissing
 from tests.interop.systems import kafka_registry
 from tests.interop.systems.kafka_operations import REASSIGN, Operator
 from tests.interop.systems.kafka_registry import TOPICS, create_topic

@@ -8,7 +8,7 @@ from typing import Any
 from coord import Client
 from coord.recipes import BrokerInfo, BrokerRegistry, TopicPartition, Topics
 from coord.recipes.kafka.records import encode_reassignment
-from demos._kafka import HOST, KafkaCluster
+from demos._support.kafka import HOST, KafkaCluster
 from tests.interop.systems.kafka_registry import TOPICS
 from tests.interop.systems.trial import Trial, coord_command, until
 from tests.support.servers import free_port

@@ -6,7 +6,7 @@ from functools import partial
 
 from coord import Client
 from coord.recipes import BrokerInfo, BrokerRegistry, TopicPartition, Topics, assign
-from demos._kafka import HOST, KafkaCluster
+from demos._support.kafka import HOST, KafkaCluster
 from tests.interop.systems.trial import Trial, coord_command, until
 from tests.support.servers import free_port
 

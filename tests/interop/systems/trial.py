@@ -20,7 +20,7 @@ from pathlib import Path
 
 import trio
 
-from demos._maven import downloads
+from demos._support.maven import downloads
 from tests.support import waiting
 from tests.support.ensemble.processes import EnsembleProcesses
 

@@ -19,7 +19,7 @@ import logging
 import sys
 from collections import Counter
 
-from demos._runner import CheckFailed
+from demos._support.runner import CheckFailed
 from tests.robustness.replicated_log.disk_model import DiskRun, UnprotectedRun
 from tests.robustness.replicated_log.eligible_model import EligibleRun, MixedRun
 from tests.robustness.replicated_log.metadata_model import MetadataRun

@@ -15,8 +15,8 @@ from typing import Final
 import trio
 
 import coord
-from demos._log import Log
-from demos._producer import Acknowledgement
+from demos._support.log import Log
+from demos._support.producer import Acknowledgement
 from recipes import BrokerInfo, BrokerRegistry, TopicPartition, Topics
 from tests.robustness.replicated_log.model import (
     ASSIGNMENT,

@@ -10,8 +10,8 @@ from __future__ import annotations
 import trio
 
 from coord.recipes.kafka.records import NO_LEADER, PartitionState, state_path
-from demos._producer import Acknowledgement
-from demos._runner import CheckFailed
+from demos._support.producer import Acknowledgement
+from demos._support.runner import CheckFailed
 from recipes import TopicPartition, Topics
 from tests.robustness.replicated_log.disk_model import DiskCluster
 from tests.robustness.replicated_log.model import ASSIGNMENT, BROKERS, PARTITIONS, ModelRun

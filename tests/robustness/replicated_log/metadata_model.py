@@ -33,10 +33,10 @@ from coord.recipes.kafka.records import (
     topic_path,
 )
 from coord.recipes.kafka.views import decode_or_none
-from demos._cluster_client import ClusterClient
-from demos._log import Log
-from demos._producer import Producer
-from demos._runner import CheckFailed
+from demos._support.cluster_client import ClusterClient
+from demos._support.log import Log
+from demos._support.producer import Producer
+from demos._support.runner import CheckFailed
 from recipes import BrokerInfo, BrokerRegistry, TopicPartition, Topics, WrongCluster
 from tests.robustness.replicated_log.model import (
     ASSIGNMENT,

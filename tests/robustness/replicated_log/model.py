@@ -36,10 +36,10 @@ from coord.internal.tasks import leaf_exceptions
 from coord.limits import FRAME_BYTES_MAX
 from coord.recipes.kafka.records import CONTROLLER, broker_path, decode_state, state_path
 from coord.testing import EmbeddedServer, embedded_server
-from demos._cluster_client import ClusterClient, Json, RequestFailed
-from demos._log import Log, LogBroker
-from demos._producer import Acknowledgement, Producer, check_log
-from demos._runner import CheckFailed
+from demos._support.cluster_client import ClusterClient, Json, RequestFailed
+from demos._support.log import Log, LogBroker
+from demos._support.producer import Acknowledgement, Producer, check_log
+from demos._support.runner import CheckFailed
 from recipes import (
     BrokerInfo,
     BrokerRegistry,

@@ -1,6 +1,6 @@
 """One broker of the broker cluster demo. Each broker runs in its own process.
 
-It registers, campaigns to be the controller, and serves the replicated log in `_log`. It also writes to a few
+It registers, campaigns to be the controller, and serves the replicated log in `log`. It also writes to a few
 znodes below ``/demo``, which only the demo's checks need.
 
 The broker shuts down cleanly on SIGTERM. It also exits when its standard input closes, so that it never
@@ -18,10 +18,10 @@ import trio
 import coord
 from coord.recipes import BrokerInfo, BrokerRegistry, Controller, ControllerMoved, Term
 
-from ._log import LogBroker
-from ._monitor import CONTROLLER_WRITE, HEARTBEATS, REFUSED
-from ._runner import run_until_stdin_closes
-from ._transport import answer, send
+from .log import LogBroker
+from .monitor import CONTROLLER_WRITE, HEARTBEATS, REFUSED
+from .runner import run_until_stdin_closes
+from .transport import answer, send
 
 HOST = "127.0.0.1"
 HEARTBEAT_SECONDS = 0.2

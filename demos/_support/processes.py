@@ -1,6 +1,6 @@
 """Starts, stops, freezes and kills the broker processes of the broker cluster demo.
 
-`DemoCluster` runs the brokers in `_broker`. `_kafka.KafkaCluster` runs Apache Kafka's.
+`DemoCluster` runs the brokers in `broker`. `kafka.KafkaCluster` runs Apache Kafka's.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import trio
 from coord.internal.system.process_groups import freeze, kill_process_group, resume
 from coord.internal.system.processes import ask_to_stop
 
-from ._runner import open_actor
+from .runner import open_actor
 
 
 class BrokerProcesses(ABC):
@@ -65,7 +65,7 @@ class BrokerProcesses(ABC):
 
 
 class DemoCluster(BrokerProcesses):
-    """Runs `_broker.BrokerProcess` for each broker."""
+    """Runs `broker.BrokerProcess` for each broker."""
 
     def __init__(self, server: str, racks: dict[int, str]) -> None:
         """`racks` has the rack of each broker."""

@@ -11,8 +11,8 @@ import trio
 
 from coord.recipes import PartitionState, TopicPartition
 
-from ._cluster_client import RETRY_SECONDS, ClusterClient, RequestFailed, log_name
-from ._runner import CheckFailed
+from .cluster_client import RETRY_SECONDS, ClusterClient, RequestFailed, log_name
+from .runner import CheckFailed
 
 INTERVAL_SECONDS: Final = 0.2
 """The pause between two messages for one partition."""

@@ -17,8 +17,8 @@ from importlib.util import find_spec
 
 from coord.testing import server_in_thread
 
-from ._ending import ends_quietly
-from ._runner import run_interruptibly
+from .ending import ends_quietly
+from .runner import run_interruptibly
 
 
 @ends_quietly

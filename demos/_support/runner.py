@@ -48,7 +48,7 @@ from coord.internal.system.files import temporary_directory
 from coord.internal.system.pipes import wait_for_end_of_input
 from coord.internal.system.process_groups import freeze, kill_process_group, open_process_group, resume
 
-from ._ending import INTERRUPTED, ends_quietly
+from .ending import INTERRUPTED, ends_quietly
 
 ACTOR: Final = "actor"
 """The first argument of a process that is an actor."""

@@ -30,7 +30,7 @@ from coord.recipes import (
     TopicPartition,
 )
 
-from ._cluster_client import REQUEST_SECONDS, RETRY_SECONDS, Json, RequestFailed, Send, call_broker, log_name
+from .cluster_client import REQUEST_SECONDS, RETRY_SECONDS, Json, RequestFailed, Send, call_broker, log_name
 
 LAG_SECONDS: Final = 4.0
 """A follower that lags for this long is removed from the ISR."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import trio
 
-from ._monitor import ClusterMonitor
+from .monitor import ClusterMonitor
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -19,14 +19,14 @@ from coord.recipes import Topics, assign
 from coord.recipes.kafka.records import BROKERS, deletion_marker_path, state_path, topic_path
 from coord.testing import LocalEnsemble
 
-from ._cluster_client import ClusterClient
-from ._kafka import SESSION_SECONDS as KAFKA_SESSION_SECONDS
-from ._kafka import KafkaCluster
-from ._monitor import ClusterMonitor
-from ._processes import BrokerProcesses
-from ._producer import Producer
-from ._runner import CheckFailed
-from ._transport import send
+from .cluster_client import ClusterClient
+from .kafka import SESSION_SECONDS as KAFKA_SESSION_SECONDS
+from .kafka import KafkaCluster
+from .monitor import ClusterMonitor
+from .processes import BrokerProcesses
+from .producer import Producer
+from .runner import CheckFailed
+from .transport import send
 
 ORDERS: Final = "orders"
 PAYMENTS: Final = "payments"

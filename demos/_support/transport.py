@@ -10,7 +10,7 @@ import trio
 
 from coord.recipes import Listener
 
-from ._cluster_client import Json, RequestFailed
+from .cluster_client import Json, RequestFailed
 
 NETWORK_ERRORS = (OSError, trio.BrokenResourceError, ValueError)
 """ValueError reports incomplete JSON from a process that has died."""

@@ -18,8 +18,8 @@ from typing import Final
 
 import trio
 
-from ._maven import JarsMissing, fetch_jars, pom_of
-from ._processes import BrokerProcesses
+from .maven import JarsMissing, fetch_jars, pom_of
+from .processes import BrokerProcesses
 
 VERSION: Final = "3.9.1"
 """The last minor version that can use ZooKeeper is 3.9."""

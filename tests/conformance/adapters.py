@@ -5,7 +5,7 @@ The code is written for trio and asyncio. For threads, `flavors` loads this file
 only *peers* run (`occupy`, `allow`, `pass_by`, `visit`, `change` and `count`) always run in trio.
 
 To add a recipe, subclass `Adapter` or `Holder`, and set the attributes that describe it. They decide which
-checks apply.
+checks apply. For each rule that no check covers, declare the reason in `exemptions`.
 """
 
 from contextlib import asynccontextmanager, suppress
@@ -20,11 +20,31 @@ from coord.internal.tasks import background_task
 from coord.recipes.kafka.records import PartitionState, encode_state, state_path
 from recipes import CURATOR
 from tests.conformance.base_adapters import Adapter, Holder
+from tests.conformance.rules import (
+    EXCLUDES_NOBODY,
+    NEVER_WAITS,
+    NO_LAYOUT,
+    NO_LIMIT,
+    NO_PARTICIPANTS,
+    ONLY_IN_COORD,
+    UNCOUNTED_PARTICIPANTS,
+    Exemption,
+    Rule,
+)
 
 ACL = ("acl", tuple(OPEN_ACL))
 BAD_DATA = ("data", 7)
 CENTURY_SECONDS = 100 * 365 * 24 * 3600
 """A job with this interval runs only when a check requests it."""
+LEASE_EXEMPTIONS = (
+    Exemption(Rule.GRANTS, "A lease ends at a time of day, and does not depend on a session or a block."),
+    Exemption(
+        Rule.REPLACEMENT, "Each call reads the stored lease, and the object remembers nothing between calls."
+    ),
+    Exemption(
+        Rule.REFUSAL, "Each call reads the stored lease, and the object remembers nothing between calls."
+    ),
+)
 BAD_TIMEOUTS = (("timeout", -2), ("timeout", nan))
 
 
@@ -33,6 +53,7 @@ BAD_TIMEOUTS = (("timeout", -2), ("timeout", nan))
 
 class Lock(Holder):
     recipe = "Lock"
+    exemptions = (UNCOUNTED_PARTICIPANTS, NO_LIMIT)
     watches = has_timeout = has_layouts = True
     invalid = (BAD_DATA, *BAD_TIMEOUTS)
     sequences = (ACL,)
@@ -46,6 +67,7 @@ class Lock(Holder):
 
 class ReadLock(Lock):
     recipe = "ReadWriteLock"
+    exemptions = (UNCOUNTED_PARTICIPANTS, NO_LIMIT)
     watches = False
 
     def both(self):
@@ -92,6 +114,7 @@ class Grants(tuple):
 
 class MultiLock(Holder):
     recipe = "MultiLock"
+    exemptions = (UNCOUNTED_PARTICIPANTS, NO_LIMIT)
     has_timeout = has_layouts = True
     invalid = BAD_TIMEOUTS
 
@@ -110,6 +133,7 @@ class MultiLock(Holder):
 
 class Semaphore(Lock):
     recipe = "Semaphore"
+    exemptions = (UNCOUNTED_PARTICIPANTS,)
     invalid = (*Lock.invalid, ("limit", 0), ("limit", 1.5))
 
     def make(self):
@@ -133,6 +157,7 @@ class Semaphore(Lock):
 
 class Lease(Adapter):
     recipe = "Lease"
+    exemptions = (*LEASE_EXEMPTIONS, NO_LIMIT)
     waits = named = True
     invalid = (("seconds", 0), ("seconds", nan), ("name", b"bytes instead of text"))
 
@@ -156,6 +181,7 @@ class Lease(Adapter):
 
 class MultiLease(Lease):
     recipe = "MultiLease"
+    exemptions = (*LEASE_EXEMPTIONS,)
     invalid = (*Lease.invalid, ("count", 0))
 
     def make(self):
@@ -172,6 +198,11 @@ class MultiLease(Lease):
 
 class RateLimiter(Adapter):
     recipe = "RateLimiter"
+    exemptions = (
+        Exemption(Rule.GRANTS, "A permit is consumed when it is granted, so it cannot be lost."),
+        UNCOUNTED_PARTICIPANTS,
+        ONLY_IN_COORD,
+    )
     waits = stands_by = has_timeout = True
     invalid = (("limit", 0), ("period", nan), ("permits", 2), *BAD_TIMEOUTS)
 
@@ -196,6 +227,7 @@ class RateLimiter(Adapter):
 
 class ElectionLead(Lock):
     recipe = "Election"
+    exemptions = (UNCOUNTED_PARTICIPANTS, NO_LIMIT)
     stands_by = True
 
     def make(self):
@@ -221,6 +253,7 @@ class ElectionRun(ElectionLead):
 
 class OnceTurn(Holder):
     recipe = "Once"
+    exemptions = (UNCOUNTED_PARTICIPANTS, NO_LIMIT, ONLY_IN_COORD)
     has_timeout = True
     invalid = (BAD_DATA, *BAD_TIMEOUTS, ("turn", 1.5), ("remember", 0), ("within", -1))
     sequences = (ACL,)
@@ -246,6 +279,7 @@ class OnceRun(OnceTurn):
 
 class Timetable(Holder):
     recipe = "Timetable"
+    exemptions = (UNCOUNTED_PARTICIPANTS, ONLY_IN_COORD, NEVER_WAITS)
     needs_partner = stands_by = calls_function = runs_once = True
     resumes = False  # an interrupted run is repeated after a backoff, because it may have crashed its worker
     invalid = (("function", None), ("every", 0), ("tries", 0))
@@ -303,6 +337,7 @@ class Timetable(Holder):
 
 class QueuePut(Adapter):
     recipe = "Queue"
+    exemptions = (UNCOUNTED_PARTICIPANTS,)
     has_layouts = True
     invalid = (("items", [b"valid", 7]), ("items", b"bytes"), ("priority", 1000))
     sequences = (ACL, ("items", [b"job"]))
@@ -359,6 +394,7 @@ class QueueRun(QueueTake):
 
 class Partitioner(Holder):
     recipe = "Partitioner"
+    exemptions = (NO_LIMIT, NEVER_WAITS)
     named = calls_function = divides_items = True
     invalid = (("function", None), ("items", "text"), ("items", ["a/b"]), ("settle", -1), ("name", "a/b"))
     sequences = (("items", ["item"]),)
@@ -399,6 +435,7 @@ class StickyPartitioner(Partitioner):
 
 class Barrier(Adapter):
     recipe = "Barrier"
+    exemptions = (EXCLUDES_NOBODY, NO_PARTICIPANTS, NO_LIMIT)
     waits = True
 
     def make(self):
@@ -420,6 +457,7 @@ class Barrier(Adapter):
 
 class DoubleBarrier(Holder):
     recipe = "DoubleBarrier"
+    exemptions = (NO_LIMIT,)
     needs_partner = named = has_timeout = True
     invalid = (BAD_DATA, *BAD_TIMEOUTS, ("count", 0), ("count", 1.5), ("name", "a/b"))
     sequences = (ACL,)
@@ -448,6 +486,9 @@ class DoubleBarrier(Holder):
 
 class CyclicBarrier(DoubleBarrier):
     recipe = "CyclicBarrier"
+    exemptions = (
+        Exemption(Rule.RESTART, "Its members have no names. A restarted one waits for the next group."),
+    )
     named = False
     invalid = (BAD_DATA, *BAD_TIMEOUTS, ("count", 0), ("count", 1.5), ("count", 1001))
 
@@ -521,6 +562,7 @@ class CyclicBarrierWait(Adapter):
 
 class Party(Adapter):
     recipe = "Party"
+    exemptions = (EXCLUDES_NOBODY, NO_LIMIT, NEVER_WAITS)
     registers = watches = named = has_layouts = True
     invalid = (BAD_DATA, ("name", "a/b"))
     sequences = (ACL,)
@@ -539,6 +581,7 @@ class Party(Adapter):
 
 class Discovery(Adapter):
     recipe = "Discovery"
+    exemptions = (EXCLUDES_NOBODY, NO_LIMIT, NEVER_WAITS)
     registers = watches = named = True
     invalid = (("port", "80"), ("payload", [1]), ("name", "a/b"))
     sequences = (ACL,)
@@ -561,6 +604,7 @@ class Discovery(Adapter):
 
 class ServiceProvider(Adapter):
     recipe = "ServiceProvider"
+    exemptions = (EXCLUDES_NOBODY, NO_PARTICIPANTS, NO_LIMIT, NEVER_WAITS)
     picks = True
     invalid = (("strategy", "first"), ("avoid_for", -1), ("name", "a/b"))
 
@@ -580,6 +624,13 @@ class ServiceProvider(Adapter):
 
 class BrokerRegistry(Adapter):
     recipe = "BrokerRegistry"
+    exemptions = (
+        NO_LIMIT,
+        ONLY_IN_COORD,
+        Exemption(
+            Rule.CONVENTIONS, "Its waiting calls need a controller, so they are checked with `Controller`."
+        ),
+    )
     registers = watches = named = True
     invalid = (("id", -1), ("listeners", [("PLAINTEXT", "host", 70_000)]))
     sequences = (("listeners", [("PLAINTEXT", "host", 9092)]),)
@@ -604,6 +655,7 @@ class BrokerRegistry(Adapter):
 
 class Controller(Holder):
     recipe = "Controller"
+    exemptions = (UNCOUNTED_PARTICIPANTS, NO_LIMIT, ONLY_IN_COORD)
     stands_by = calls_function = True
     invalid = (("function", None), ("id", -1))
 
@@ -658,6 +710,7 @@ class PartitionLeader(Holder):
 
 class Topics(Adapter):
     recipe = "Topics"
+    exemptions = (EXCLUDES_NOBODY, NO_PARTICIPANTS, NO_LIMIT, ONLY_IN_COORD)
     watches = True
     invalid = (("topic", "a b"), ("replicas", [1, 1]), ("replicas", []))
     sequences = (("replicas", [1]),)
@@ -703,6 +756,7 @@ class Topics(Adapter):
 
 class ContenderQueue(Holder):
     recipe = "ContenderQueue"
+    exemptions = (UNCOUNTED_PARTICIPANTS, NO_LIMIT)
     has_timeout = True
     invalid = (BAD_DATA, *BAD_TIMEOUTS)
     sequences = (ACL,)
@@ -718,6 +772,12 @@ class EphemeralNode(Adapter):
     """The znode's path is its name."""
 
     recipe = "EphemeralNode"
+    exemptions = (
+        EXCLUDES_NOBODY,
+        NO_LIMIT,
+        Exemption(Rule.LAYOUTS, "Its caller chooses the name of its znode."),
+        NEVER_WAITS,
+    )
     registers = named = True
     invalid = (BAD_DATA,)
     sequences = (ACL,)
@@ -738,6 +798,7 @@ class EphemeralNode(Adapter):
 
 class Counter(Adapter):
     recipe = "Counter"
+    exemptions = (EXCLUDES_NOBODY, NO_PARTICIPANTS, NO_LIMIT, NEVER_WAITS)
     watches = True
     invalid = (("amount", "1"), ("amount", 0.5), ("default", "0"))
 
@@ -753,6 +814,7 @@ class Counter(Adapter):
 
 class Cache(Adapter):
     recipe = "Cache"
+    exemptions = (EXCLUDES_NOBODY, NO_PARTICIPANTS, NO_LIMIT, NO_LAYOUT)
     watches = True
     invalid = (("depth", -1),)
 
@@ -778,6 +840,7 @@ class Cache(Adapter):
 
 class WatchConfig(Adapter):
     recipe = "watch_config"
+    exemptions = (EXCLUDES_NOBODY, NO_PARTICIPANTS, NO_LIMIT, NO_LAYOUT)
     waits = needs_partner = watches = True
     invalid = (("parse", None),)
 

@@ -14,6 +14,8 @@ class Adapter:
 
     recipe = ""
     """The name in `recipes.__all__`."""
+    exemptions = ()
+    """An `Exemption` for each rule that cannot apply to the recipe. Only one adapter declares them."""
     grants = False
     """Whether the body receives an object with the attribute `lost`."""
     registers = False

@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
-from enum import Enum
 from functools import partial
 from multiprocessing.reduction import ForkingPickler
 from typing import Any
@@ -28,6 +27,7 @@ from recipes import CURATOR, KAZOO, GrantLost, LayoutConflict
 from tests.conformance.adapters import ADAPTERS, BAD_DATA
 from tests.conformance.flavors import FLAVORS, current_actor
 from tests.conformance.neighbors import neighbors_of
+from tests.conformance.rules import Rule
 from tests.conformance.waiting_calls import calls_of
 from tests.support.extent import NIGHTLY
 
@@ -47,22 +47,6 @@ NOT_PICKLABLE = ("Lease", "MultiLease", "Partitioner", "Timetable")
 
 RAISE_IN_THREADS = ("Once", "Queue", "RateLimiter")
 """In threads, these recipes raise if an attempt fails. The others return a falsy value."""
-
-
-class Rule(Enum):
-    GRANTS = "A block is never entered with a lost grant, and `lost` is true before anyone else can acquire."
-    CANCELLATION = "A timeout or cancellation loses nothing and consumes nothing."
-    EXPIRY = "After a session expires, the recipe restores itself or raises, and its state is true meanwhile."
-    REPLACEMENT = "If an empty server repeats the old zxids, the recipe becomes current or raises."
-    REFUSAL = "If access is denied in a new session, the recipe raises, or says so and recovers afterwards."
-    RESTART = "A restarted participant that has a name is counted once."
-    RESTART_COST = "A restart of a participant or of the server costs only what it must."
-    LIMITS = "A changed limit takes effect as documented, in both directions, for running and new processes."
-    ARGUMENTS = "Arguments are validated before any side effect, and an iterable is consumed once."
-    WAITING = "A long wait says what it waits for, and churn cannot stall it indefinitely."
-    LAYOUTS = "Beside kazoo or Curator on the same path, a recipe interoperates or raises `LayoutConflict`."
-    PROCESSES = "A pickled recipe works as a copy, or the error says what to send instead."
-    CONVENTIONS = "`timeout`, `wait` and the truth of a result mean the same in every call that can wait."
 
 
 @dataclass(frozen=True)
@@ -350,14 +334,22 @@ def _assert_rejected(scene, actor, errors=REJECTIONS):
     assert list(scene.znodes()) == [], f"znodes were created before {actor.error!r}"
 
 
+def _assert_rejected_before_any_request(scene, **options):
+    before = scene.proxy.requests
+    actor = scene.start(**options)
+    scene.wait(
+        lambda: actor.done or actor.entries or scene.proxy.requests > before, f"a reaction to {options}"
+    )
+    assert actor.error is not None, "the recipe has accepted this value: reject it before the first request"
+    _assert_rejected(scene, actor)
+
+
 @check(Rule.ARGUMENTS)
 def invalid_arguments_are_rejected_without_side_effects(scene):
     failures = []
     for option, value in (("path", "no-leading-slash"), *scene.adapter.invalid):
-        actor = scene.start_waiting(**{option: value})
-        scene.wait(lambda: actor.done or actor.entries or scene.znodes(), f"{option}={value!r}")  # noqa: B023 (called at once)
         try:
-            _assert_rejected(scene, actor)
+            _assert_rejected_before_any_request(scene, **{option: value})
         except AssertionError as failure:
             failures.append(f"{option}={value!r}: {failure}".splitlines()[0])
             scene.reset()

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from tests.conformance.checks import BRIDGED, Rule, check
+from tests.conformance.checks import BRIDGED, check
+from tests.conformance.rules import Rule
 from tests.support.leftovers import leftovers
 
 

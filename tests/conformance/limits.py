@@ -11,7 +11,8 @@ import trio
 from coord.recipes.semaphore.semaphore import BRIEF_WAIT_SECONDS
 from recipes import LayoutConflict, SemaphoreMismatch
 from tests.conformance import adapters
-from tests.conformance.checks import Rule, check
+from tests.conformance.checks import check
+from tests.conformance.rules import Rule
 
 PERIOD = 5
 

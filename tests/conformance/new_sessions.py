@@ -13,8 +13,9 @@ from coord import CREATOR_ACL, OPEN_ACL, NoAuth, SessionState
 from coord.testing.scene import SESSION_SECONDS, STEP_SECONDS
 from recipes import GrantLost, WrongCluster
 from tests.conformance import adapters, readers
-from tests.conformance.checks import Rule, check
+from tests.conformance.checks import check
 from tests.conformance.readers import READERS
+from tests.conformance.rules import Rule
 
 OLD, NEW = 1, 2
 """The numbers that a reader must show before and after the fault."""

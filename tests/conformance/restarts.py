@@ -7,7 +7,8 @@ from functools import partial
 from coord import SessionState
 from coord.testing.scene import SESSION_SECONDS, STEP_SECONDS
 from tests.conformance import adapters
-from tests.conformance.checks import BRIDGED, Rule, check
+from tests.conformance.checks import BRIDGED, check
+from tests.conformance.rules import Rule
 from tests.unit.recipes.wall_clocks import virtual_wall_clocks
 
 MEMBERS = 4

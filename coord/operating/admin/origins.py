@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping
-from ipaddress import ip_address
 from typing import Any, Final
+
+from coord.internal.addresses import is_ip_address
 
 _BROWSER_HEADERS: Final = ("accept-language", "origin", "referer", "sec-fetch-site")
 _PROXY_HEADERS: Final = (b"forwarded", b"x-forwarded-for", b"x-real-ip")
@@ -62,10 +63,4 @@ def _name_in(host: str) -> str:
 def _is_address_or_localhost(host: str) -> bool:
     """Return whether a Host header has an IP address or localhost. An attacker cannot rebind those."""
     name = _name_in(host)
-    if name == "localhost" or name.endswith(".localhost"):
-        return True
-    try:
-        ip_address(name)
-    except ValueError:
-        return False
-    return True
+    return name == "localhost" or name.endswith(".localhost") or is_ip_address(name)

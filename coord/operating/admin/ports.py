@@ -11,7 +11,6 @@ import socket
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from importlib import import_module
-from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
@@ -19,6 +18,7 @@ import trio
 from coord.config import Config
 from coord.config.settings import AdminSettings
 from coord.errors import ConfigError, how_to_install
+from coord.internal.addresses import is_loopback
 from coord.internal.listening import listen
 from coord.internal.logs import fields
 from coord.operating.monitoring.server_view import ServerView
@@ -145,7 +145,7 @@ async def _keep_open(port: _Port) -> None:
             listening = await trio.to_thread.run_sync(listen, port.address, port.number)
             address, number = listening.getsockname()[:2]
             log.info("listening for HTTP", extra=fields(address=f"{port.address}:{number}"))
-            only_local = ip_address(address).is_loopback
+            only_local = is_loopback(address)
             async with trio.open_nursery() as nursery:
                 await serve_http(port.create_app(only_local, nursery), listening, **port.options)
         except OSError as error:

@@ -1117,9 +1117,10 @@ def test_open_metrics_beside_a_closed_admin_port_cause_a_warning(home: Home, gua
         assert "does not protect" not in home.start(quiet).notes
 
 
-def test_an_open_admin_port_beside_client_authentication_causes_a_warning(home: Home) -> None:
+@pytest.mark.parametrize("wildcard", ["0.0.0.0", "0:0:0:0:0:0:0:0"])
+def test_an_open_admin_port_beside_client_authentication_causes_a_warning(home: Home, wildcard: str) -> None:
     proof = f"{SASL} sessionRequireClientSASLAuth=true"
-    is_open = f"{ADMIN} admin.serverAddress=0.0.0.0"
+    is_open = f"{ADMIN} admin.serverAddress={wildcard}"
     secured = f"{is_open} {MEMBERS_STORES} admin.forceHttps=true"
     everybody = "anyone can list clients and znodes on port 8080"
     for lines in is_open, secured:

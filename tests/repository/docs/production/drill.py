@@ -305,7 +305,7 @@ class Drill:
         assert application.tokens()[1] > application.tokens()[0]
 
     def reuse_a_removed_id(self) -> None:
-        """Follow "Add a member" in upgrades.md, but only after the log has named the remedy."""
+        """Follow "Reusing a member's id" in membership.md, but only after the log has named the remedy."""
         reconfig = "coord --server zk1 --auth digest:super:PASSWORD reconfig"
         self.type(f"{reconfig} --remove 3")
         self.machines["zk6"].lose()

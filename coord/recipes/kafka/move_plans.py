@@ -1,6 +1,6 @@
 """Plans the moves that drain brokers, fill new ones or change a replication factor. Sans-I/O.
 
-docs/design/topic_operations.md has the rules. A broker's *load* is the number of its replicas. Equal
+docs/reference/broker_rules.md has the rules. A broker's *load* is the number of its replicas. Equal
 arguments give equal plans, so a plan that was printed can be computed again to execute it.
 """
 

@@ -11,6 +11,7 @@ Synopsis::
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any, Final
@@ -95,8 +96,12 @@ def source(runs: Mapping[str, Data]) -> str:
     """The machine, the versions, the number of rounds and the date."""
     data = next(iter(runs.values()))
     rounds = len(data["sides"]["coord"]["start_seconds"])
-    method = "One round" if rounds == 1 else f"Medians of {rounds} rounds"
-    return f"{data['machine']}. {data['versions']}. {method}, {data['date']}"
+    method = "from one round" if rounds == 1 else f"the medians of {rounds} rounds"
+    versions = re.sub(r" (?=\w+ \d+\.\d)", ", ", data["versions"])  # a comma before each name
+    return (
+        f"The figures are {method}, measured on {data['date']} on one machine ({data['machine']}). "
+        f"The versions were {versions}"
+    )
 
 
 def _background_load(runs: Mapping[str, Data]) -> str:

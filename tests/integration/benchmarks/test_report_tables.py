@@ -60,7 +60,7 @@ def test_a_table_has_medians_ratios_and_the_rows_in_which_coord_is_behind() -> N
     assert "One server: failover time" not in text
     assert "*reads <1x1>* (one server: 1.00 times the throughput and 1.00 times the p99 latency)" in text
     assert "*reads <1x1>* (three members" not in text
-    assert "2 cores. coord 1. Medians of 3 rounds, 2026-01-31." in text
+    assert "3 rounds, measured on 2026-01-31 on one machine (2 cores). The versions were coord 1." in text
 
 
 def test_only_the_startup_of_an_ensemble_mentions_the_wait() -> None:

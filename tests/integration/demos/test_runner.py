@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 import trio
 
-from demos import _runner
 from demos.__main__ import main, names, title
+from demos._support import runner as runner_module
 from demos._support.runner import Runner, run_demo
 from demos.scheduler import SCHEDULERS
 from tests.integration.demos.playing import COLUMNS, ROOT, marked, started
@@ -73,7 +73,7 @@ def test_a_line_that_never_comes_fails_the_demo(
     async def scenario(runner: Runner) -> None:
         await runner.wait_for_line("never")
 
-    monkeypatch.setattr(_runner, "SECONDS_MAX", 0.01)
+    monkeypatch.setattr(runner_module, "SECONDS_MAX", 0.01)
     assert status_of(scenario) == 1
     assert "not everything was observed" in capsys.readouterr().err
 

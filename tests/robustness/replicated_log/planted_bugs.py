@@ -10,20 +10,20 @@ import sys
 from types import ModuleType
 from typing import Final
 
-from demos import _log
+from demos._support import log as demo_log
 from tests.robustness.replicated_log import model
 
 BUGS: Final = {
     "no-caught-up": (model, ", caught_up=())", ")"),
-    "no-fencing": (_log, "if leader_epoch < log.leader_epoch:", "if False:"),
-    "early-acknowledgement": (_log, "wait_replicated(offset + 1)", "wait_replicated(0)"),
+    "no-fencing": (demo_log, "if leader_epoch < log.leader_epoch:", "if False:"),
+    "early-acknowledgement": (demo_log, "wait_replicated(offset + 1)", "wait_replicated(0)"),
 }
 """For each bug: a module, a text that occurs once in its source, and the replacement."""
 
 CLEANUP_BUGS: Final = {
-    "no-discard": (_log, "del self._logs[name]", "pass"),
+    "no-discard": (demo_log, "del self._logs[name]", "pass"),
     "discard-whole-topic": (
-        _log,
+        demo_log,
         "removal.covers(log.topic_id, log.partition, log.leader_epoch)",
         "removal.topic_id == log.topic_id",
     ),
@@ -39,6 +39,6 @@ def program_with(bug: str) -> model.Program:
     changed.__package__ = original.__package__
     sys.modules[changed.__name__] = changed  # for `dataclass`
     exec(source.replace(old, new), vars(changed))
-    if original is _log:
+    if original is demo_log:
         return model.Program(broker=changed.LogBroker)
     return model.Program(own_controller=changed.run_own_controller)

@@ -69,6 +69,7 @@ nitpick_ignore_regex = [  # internal or third-party types that appear in signatu
     ("py:class", r"coord\.recipes\.base\.own_znode\.OwnZnode"),
     ("py:class", r"coord\.recipes\.partitioner\.ItemT"),
     ("py:class", r"coord\.recipes\.kafka\.topic_cache\.StoredState"),
+    ("py:class", r"coord\.recipes\.read_write_lock\.(Read|Write)Lock"),
     ("py:class", r"coord\.(server|bridge|testing|contrib)\..*"),
     ("py:class", r"(starlette|torch)\..*"),
     ("py:class", r"coord\.security\.tls_settings\.Store"),

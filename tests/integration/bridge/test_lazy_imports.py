@@ -80,8 +80,8 @@ def test_the_examples_of_the_readme_run(number, local):
 
 def test_the_commands_run(local, tmp_path):
     coord = ("-m", "coord", "--server", local)
-    run(*coord, "create", "/greeting", "hello")
-    assert run(*coord, "get", "/greeting").strip() == "hello"
+    run(*coord, "create", "/message", "hello")
+    assert run(*coord, "get", "/message").strip() == "hello"
     assert run(*coord, "lock", "/job", "--", sys.executable, "-c", "print('held')") == "held\n"
     run(*coord, "backup", tmp_path / "state.backup")
     assert "znodes" in run("-m", "coord", "inspect", tmp_path / "state.backup")

@@ -17,8 +17,8 @@ import json, pathlib, time
 from celery import Celery, signals
 from coord.blocking import LazyClient, with_lock_or_skip
 
-folders = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.05}
-app = Celery("feeds", broker="filesystem://", broker_transport_options=folders)
+transport = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.05}
+app = Celery("feeds", broker="filesystem://", broker_transport_options=transport)
 zk = LazyClient(HOSTS, timeout=4)
 
 

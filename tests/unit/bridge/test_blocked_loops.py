@@ -98,7 +98,7 @@ def test_a_task_that_queues_after_the_call_has_begun_ends_it(world, zk):
 
     def release_once_the_call_waits():
         wait_until(lambda: len(zk.children(PATH)) == 2)
-        first.release()  # so that the task's `MultiLock` goes on to `PATH`
+        first.release()  # so that the task's `MultiLock` continues with `PATH`
 
     async def take_both(client):
         async with aio.MultiLock(aio.Lock(client, "/first"), aio.Lock(client, PATH)):

@@ -132,7 +132,7 @@ def parse_revocation_list(data: bytes) -> RevocationList:
 
 
 def _parse_time(element: Element) -> datetime:
-    text = element.content.decode("ascii")
+    text = element.content.decode("ascii").upper()
     if element.tag == _UTC_TIME:  # The year has two digits, and is between 1950 and 2049.
         text = ("19" if text >= "50" else "20") + text
     if not re.fullmatch(r"\d{12,14}Z", text):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -174,7 +175,39 @@ def test_a_log_that_returns_is_neither_replayed_nor_deleted(standalone, tmp_path
     assert main(["inspect", str(tmp_path / "data")]) == 0
 
 
-def test_that_also_holds_if_the_accepted_epoch_is_lost(standalone, tmp_path):
+@pytest.mark.parametrize("has_started", [False, True])
+def test_a_second_salvage_names_a_returned_log_and_can_recover_it(standalone, tmp_path, capsys, has_started):
+    """The steps are those of "Recover a returned log" in the reference."""
+    coord_dir = write_disk(standalone)
+    log = coord_dir / "log"
+    unmount(log, tmp_path)
+    assert salvage() == 0
+    mount(log, tmp_path)
+    if has_started:
+        assert served(standalone) == PATHS[:1]
+    capsys.readouterr()
+    assert main(["salvage", "zoo.cfg"]) == 1
+    assert re.search(
+        r'lost: .*log ends before the snapshot.*"Recover a returned log"', capsys.readouterr().out
+    )
+
+    (coord_dir / "snapshots").rename(tmp_path / "later-snapshots")
+    shutil.copytree(coord_dir / "salvaged-1/snapshots", coord_dir / "snapshots")
+    for replaced in list(log.glob("replaced-*")):
+        log.rename(tmp_path / "later-log")
+        (tmp_path / "later-log" / replaced.name).rename(log)
+    assert salvage() == 0
+    assert served(standalone) == PATHS
+
+
+def test_an_ordinary_second_salvage_reports_no_loss(standalone):
+    write_disk(standalone)
+    assert salvage() == 0
+    assert served(standalone) == PATHS
+    assert main(["salvage", "zoo.cfg"]) == 0
+
+
+def test_a_returning_log_is_also_kept_if_the_accepted_epoch_is_lost(standalone, tmp_path):
     coord_dir = write_disk(standalone)
     (coord_dir / "epochs").write_text("damaged")
     unmount(coord_dir / "log", tmp_path)

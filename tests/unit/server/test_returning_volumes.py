@@ -201,9 +201,10 @@ def test_a_second_salvage_names_a_returned_log_and_can_recover_it(standalone, tm
 
 
 def test_an_ordinary_second_salvage_reports_no_loss(standalone):
-    write_disk(standalone)
+    coord_dir = write_disk(standalone)
     assert salvage() == 0
     assert served(standalone) == PATHS
+    (coord_dir / "log/replaced-1").mkdir()  # The operator has deleted only the files.
     assert main(["salvage", "zoo.cfg"]) == 0
 
 

@@ -205,6 +205,7 @@ def test_an_ordinary_second_salvage_reports_no_loss(standalone):
     assert salvage() == 0
     assert served(standalone) == PATHS
     (coord_dir / "log/replaced-1").mkdir()  # The operator has deleted only the files.
+    (coord_dir / "log/replaced-1.tar").touch()
     assert main(["salvage", "zoo.cfg"]) == 0
 
 

@@ -192,7 +192,8 @@ def acquire_method(acquire: Callable[P, AbstractAsyncContextManager[T]]) -> Call
 def conditional_acquire_method(
     acquire: Callable[P, AbstractAsyncContextManager[T]],
 ) -> Callable[P, AcquireContext[T]]:
-    """Like `acquire_method`, for a block that yields None if nothing is granted. It is no decorator."""
+    """Like `acquire_method`, for a block that yields None if nothing is granted. The block that the method
+    returns cannot decorate a function."""
     return _returning(_ConditionalContext, acquire)
 
 

@@ -27,6 +27,7 @@ FEATURE_LEVELS = {
     "0.12.0": 8,
     "0.13.0": 8,
     "0.14.0": 8,
+    "0.15.0": 8,
 }
 """The highest feature level of each released version."""
 

@@ -12,6 +12,7 @@ A *turn* is one occurrence of a job. docs/design/jobs.md ("Once znodes") describ
 from __future__ import annotations
 
 import json
+import re
 from datetime import UTC, date, datetime, timedelta
 from hashlib import sha256
 from typing import Any, Final, NamedTuple
@@ -33,6 +34,7 @@ RECORD_NAME_MAX: Final = 1000
 
 HOUR_MS: Final = 3_600_000
 _BUCKET_FORMAT: Final = "%Y-%m-%dT%HZ"
+_BUCKET_NAME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\dZ")
 _UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _LAST_HOUR: Final = (datetime.max.replace(tzinfo=UTC) - _UNIX_EPOCH) // timedelta(hours=1)
 _ZNODE_NAME_MAX: Final = 150
@@ -81,8 +83,10 @@ def bucket_for(now_ms: int, remember: float) -> str:
 
 def is_bucket_expired(bucket: str, now_ms: int) -> bool:
     """Whether the bucket's records may be deleted. A bucket with an unrecognized name never expires."""
-    try:
-        end = datetime.strptime(bucket, _BUCKET_FORMAT).replace(tzinfo=UTC)
+    if not _BUCKET_NAME.fullmatch(bucket):
+        return False
+    try:  # `strptime` takes locks and imports a module, so a fork meanwhile could hang the child.
+        end = datetime.fromisoformat(bucket)
     except ValueError:
         return False
     return (end - _UNIX_EPOCH) // timedelta(milliseconds=1) <= now_ms

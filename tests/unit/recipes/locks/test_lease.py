@@ -100,6 +100,18 @@ def test_data_that_are_not_a_lease_raise_an_error(data: bytes) -> None:
     assert decode_lease(encode_lease(held)) == held
 
 
+@pytest.mark.parametrize("end", ["2030-01-02T03:04:05", "2030-1-2T3:4:5", "2030-01- 2t03:04:05"])
+def test_an_end_may_have_any_form_that_kazoo_reads(end):
+    held = decode_lease(json.dumps({"version": 1, "holder": "a", "end": end}).encode())
+    assert held.end == datetime(2030, 1, 2, 3, 4, 5, tzinfo=UTC)
+
+
+@pytest.mark.parametrize("end", ["2030-01-02", "2030-01-02T03:04:05+01:00", "2030-02-30T03:04:05", 2030])
+def test_an_end_in_another_form_raises_an_error(end):
+    with pytest.raises(ValueError):
+        decode_lease(json.dumps({"version": 1, "holder": "a", "end": end}).encode())
+
+
 async def test_invalid_arguments_are_refused(zk: Client) -> None:
     for seconds in (0.5, -1, float("nan"), float("inf")):
         with pytest.raises(ValueError, match="1 to"):

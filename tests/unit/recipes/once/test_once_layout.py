@@ -95,7 +95,7 @@ def test_there_are_few_buckets_at_a_time(now_ms: int, remember: float) -> None:
 
 
 def test_buckets_of_later_versions_are_left_alone() -> None:
-    for bucket in ("history", "2026-12", ""):
+    for bucket in ("history", "2026-12", "", "2026-12-19", "2026-12-19T08:30Z", "2026-13-19T08Z"):
         assert not is_bucket_expired(bucket, 2**60)
 
 

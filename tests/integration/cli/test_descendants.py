@@ -271,6 +271,25 @@ def test_a_job_has_the_whole_delay_after_a_late_sigint(lasting, tmp_path):
     assert ended(process) == (129, "")
 
 
+@pytest.mark.parametrize("ending", ["kill -INT $PPID; wait", "kill -INT $$", "exit 130"])
+def test_the_sigterm_for_the_commands_group_leaves_no_job_without_the_lock(lasting, tmp_path, ending):
+    """The subshell starts the job after the command's end, and SIGTERM makes that job an orphan."""
+    subshell = 'touch forked; while kill -0 $$ 2> /dev/null; do sleep 0.01; done; setsid "$@"; true'
+    script = f"(trap '' INT; {subshell}) & until [ -e forked ]; do sleep 0.01; done; {ending}"
+    with counting_job(lasting, tmp_path, script, coord_with(orphan_seconds=3)) as process:
+        assert_keeps_the_lock(lasting, process, tmp_path, "TERM\n")
+    assert ended(process)[0] == 130
+
+
+def test_exit_130_leaves_other_groups_alone_if_its_own_group_ends(lasting, job):
+    script = f"setsid {{job}} > /dev/null & {WAIT_FOR_GO}; exit 130"
+    process = start(IMPATIENT, lasting, "lock", "/job", "--", *bash(script, job))
+    wait_until(job.beats)
+    Path("go").touch()
+    assert ended(process)[0] == 130
+    assert_survives(job)
+
+
 def test_ctrl_c_ends_the_background_jobs_of_a_script(lasting, job):
     command = bash("sleep 100 & {job} & wait", job)
     with Terminal([*IMPATIENT, "--server", lasting.address, "lock", "/job", "--", *command]) as terminal:

@@ -452,6 +452,15 @@ def test_containers_of_different_recipes_never_have_the_same_hash(api):
     assert len(hashes(api.LazyClient("zk.invalid"), ["/a", "/b", "/a"])) == 2
 
 
+@pytest.mark.parametrize("api", [blocking, aio], ids=lambda api: api.__name__)
+def test_a_path_that_follows_a_refused_client_as_a_keyword_is_hashed(api):
+    class Subclass(api.LazyClient):
+        pass
+
+    zk = Subclass("zk.invalid")
+    assert len({hash_like_joblib([api.Counter(zk=zk, path=path)]) for path in ("/a", "/b", "/a")}) == 2
+
+
 def test_an_object_with_a_client_from_connect_keeps_its_hash(world):
     with blocking.connect(world.hosts) as own:
         assert hash_like_joblib({"zk": own}) == hash_like_joblib({"zk": own})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 import queue
 import threading
@@ -133,8 +134,6 @@ def test_a_result_that_is_never_tested_causes_a_warning(world: World, zk: Client
 @pytest.mark.parametrize("name", ["lock", "semaphore"])
 def test_acquire_takes_the_arguments_of_threading(world: World, zk: Client, name: str) -> None:
     recipe = HELD[name][0](zk)
-    with pytest.raises(TypeError, match="both `blocking` and `wait`"):
-        recipe.acquire(False, wait=False)
     with pytest.raises(ValueError, match="non-negative"):
         recipe.acquire(timeout=-2)
     for arguments in ((False,), (True, -1), (True, 5)):
@@ -148,6 +147,31 @@ def test_acquire_takes_the_arguments_of_threading(world: World, zk: Client, name
     assert recipe.acquire(timeout=-1)
     recipe.release()
     assert recipe.contenders() == []
+
+
+def call_with_defaults(method: Callable[..., Any], **kwargs: Any) -> Any:
+    """Pass every default explicitly, as a decorator that preserves the signature does."""
+    bound = inspect.signature(method).bind(**kwargs)
+    bound.apply_defaults()
+    return method(*bound.args, **bound.kwargs)
+
+
+@pytest.mark.parametrize("name", ["lock", "semaphore"])
+def test_acquire_accepts_the_defaults_of_its_signature(world: World, zk: Client, name: str) -> None:
+    recipe = HELD[name][0](zk)
+    with call_with_defaults(recipe.acquire):
+        for keyword in ("blocking", "wait"):
+            result = call_with_defaults(HELD[name][0](zk).acquire, **{keyword: False})
+            with pytest.raises(trio.WouldBlock), result:
+                pytest.fail("the block ran without the lock")
+
+
+def test_a_rate_limiter_accepts_the_defaults_of_its_signature(world: World, zk: Client) -> None:
+    limiter = blocking.RateLimiter(zk, "/a", 1, 3600)
+    assert call_with_defaults(limiter.acquire)
+    for keyword in ("blocking", "wait"):
+        with pytest.raises(trio.WouldBlock):
+            call_with_defaults(limiter.acquire, **{keyword: False})
 
 
 @pytest.mark.slow

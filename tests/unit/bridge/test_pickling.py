@@ -419,18 +419,6 @@ def test_a_pickler_that_retries_is_refused_again(api):
             pickler.dump(zk)
 
 
-@pytest.mark.parametrize("api", [blocking, aio], ids=lambda api: api.__name__)
-def test_a_pickler_that_retries_a_recipe_is_refused_again(api):
-    zk = api.LazyClient("zk.invalid", sasl=("ann", "swordfish"))
-    lock = api.Lock(zk, "/a")
-    by_keyword = api.Counter(zk=zk, path="/a")
-    for recipe in (lock, by_keyword, api.MultiLock(lock), api.ReadWriteLock(zk, "/a").read):
-        pickler = pickle.Pickler(io.BytesIO())
-        for _ in range(3):
-            with pytest.raises(TypeError, match="credentials"):
-                pickler.dump(recipe)
-
-
 def hash_like_joblib(value):
     """Return all that a pickler has written in two attempts."""
     stream = io.BytesIO()
@@ -453,12 +441,24 @@ def test_containers_of_different_recipes_never_have_the_same_hash(api):
 
 
 @pytest.mark.parametrize("api", [blocking, aio], ids=lambda api: api.__name__)
-def test_a_path_that_follows_a_refused_client_as_a_keyword_is_hashed(api):
+def test_different_recipes_of_a_secured_client_never_have_the_same_hash(api):
+    zk = api.LazyClient("zk.invalid", sasl=("ann", "swordfish"))
+    for path_to_recipe in (
+        lambda path: api.Lock(zk, path),
+        lambda path: api.Counter(zk=zk, path=path),
+        lambda path: api.MultiLock(api.Lock(zk, path)),
+        lambda path: api.ReadWriteLock(zk, path).read,
+    ):
+        assert hash_like_joblib(path_to_recipe("/a")) != hash_like_joblib(path_to_recipe("/b"))
+
+
+@pytest.mark.parametrize("api", [blocking, aio], ids=lambda api: api.__name__)
+def test_a_keyword_argument_after_a_refused_client_is_hashed(api):
     class Subclass(api.LazyClient):
         pass
 
     zk = Subclass("zk.invalid")
-    assert len({hash_like_joblib([api.Counter(zk=zk, path=path)]) for path in ("/a", "/b", "/a")}) == 2
+    assert len({hash_like_joblib(api.Counter(zk, path=path)) for path in ("/a", "/b", "/a")}) == 2
 
 
 def test_an_object_with_a_client_from_connect_keeps_its_hash(world):

@@ -6,7 +6,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -47,7 +46,7 @@ def job(tmp_path, monkeypatch):
 
 
 def coord_with(*, orphan_seconds, report_seconds=0):
-    """Return the command `coord` with shorter times for the descendants that outlive the command."""
+    """Return the command `coord` with shorter times for the descendants that outlive the command's group."""
     code = f"""
 import sys
 from coord.__main__ import main
@@ -219,8 +218,8 @@ def test_a_service_that_fails_after_a_reload_loses_the_leadership(lasting, job):
 @pytest.mark.parametrize(
     ("number", "status", "expected"),
     [
-        pytest.param(signal.SIGINT, 1, "TERM\n", id="one after SIGINT"),
-        pytest.param(signal.SIGQUIT, 1, "TERM\n", id="one after SIGQUIT"),
+        pytest.param(signal.SIGINT, 1, "", id="none after SIGINT"),
+        pytest.param(signal.SIGQUIT, 1, "", id="none after SIGQUIT"),
         pytest.param(signal.SIGTERM, 1, "TERM\n", id="only the forwarded one after SIGTERM"),
         pytest.param(signal.SIGHUP, 0, "", id="none after SIGHUP and success"),
         pytest.param(signal.SIGHUP, 1, "", id="none after SIGHUP and failure"),
@@ -236,51 +235,6 @@ def test_the_sigterms_of_a_job_in_the_commands_group(lasting, tmp_path, number, 
     assert ended(process) == (status, "")
 
 
-def test_a_job_in_the_commands_group_has_time_to_finish_after_sigint(lasting, tmp_path):
-    with counting_job(lasting, tmp_path, '"$@" & wait', PATIENT) as process:
-        signal_and_await_report(process, signal.SIGINT)
-        assert_keeps_the_lock(lasting, process, tmp_path, "")
-    assert ended(process) == (130, "")
-
-
-def test_sigint_after_a_hang_up_sends_sigterm_even_to_a_stopped_job(lasting, tmp_path):
-    with counting_job(lasting, tmp_path, 'nohup "$@" > /dev/null & echo $! > pid; wait') as process:
-        pid_file = tmp_path / "pid"
-        wait_until(lambda: pid_file.exists() and pid_file.read_text())
-        pid = int(pid_file.read_text())
-        signal_and_await_report(process, signal.SIGHUP)
-        os.kill(pid, signal.SIGSTOP)
-        try:
-            process.send_signal(signal.SIGINT)
-            assert_keeps_the_lock(lasting, process, tmp_path, "TERM\n")
-        finally:
-            os.kill(pid, signal.SIGCONT)
-    assert ended(process) == (129, "")
-
-
-def test_a_job_has_the_whole_delay_after_a_late_sigint(lasting, tmp_path):
-    with counting_job(
-        lasting, tmp_path, 'nohup "$@" > /dev/null & wait', coord_with(orphan_seconds=2)
-    ) as process:
-        signal_and_await_report(process, signal.SIGHUP)
-        assert_keeps_the_lock(lasting, process, tmp_path, "")
-        interrupted_at = time.monotonic()
-        process.send_signal(signal.SIGINT)
-        wait_until((tmp_path / "signals").read_text)
-        assert time.monotonic() - interrupted_at >= 2
-    assert ended(process) == (129, "")
-
-
-@pytest.mark.parametrize("ending", ["kill -INT $PPID; wait", "kill -INT $$", "exit 130"])
-def test_the_sigterm_for_the_commands_group_leaves_no_job_without_the_lock(lasting, tmp_path, ending):
-    """The subshell starts the job after the command's end, and SIGTERM makes that job an orphan."""
-    subshell = 'touch forked; while kill -0 $$ 2> /dev/null; do sleep 0.01; done; setsid "$@"; true'
-    script = f"(trap '' INT; {subshell}) & until [ -e forked ]; do sleep 0.01; done; {ending}"
-    with counting_job(lasting, tmp_path, script, coord_with(orphan_seconds=3)) as process:
-        assert_keeps_the_lock(lasting, process, tmp_path, "TERM\n")
-    assert ended(process)[0] == 130
-
-
 def test_exit_130_leaves_other_groups_alone_if_its_own_group_ends(lasting, job):
     script = f"setsid {{job}} > /dev/null & {WAIT_FOR_GO}; exit 130"
     process = start(IMPATIENT, lasting, "lock", "/job", "--", *bash(script, job))
@@ -290,13 +244,15 @@ def test_exit_130_leaves_other_groups_alone_if_its_own_group_ends(lasting, job):
     assert_survives(job)
 
 
-def test_ctrl_c_ends_the_background_jobs_of_a_script(lasting, job):
-    command = bash("sleep 100 & {job} & wait", job)
-    with Terminal([*IMPATIENT, "--server", lasting.address, "lock", "/job", "--", *command]) as terminal:
-        wait_until(job.beats)
-        terminal.type(CTRL_C)
-        wait_until(lambda: not in_line(lasting, "/job"))
-        assert job.is_dead()
+def test_sigterm_ends_the_background_jobs_that_have_ignored_sigint(lasting, job):
+    process = start(IMPATIENT, lasting, "lock", "/job", "--", *bash("{job} & wait", job))
+    wait_until(job.beats)
+    signal_and_await_report(process, signal.SIGINT)
+    assert_survives(job)
+    assert in_line(lasting, "/job")
+    process.send_signal(signal.SIGTERM)
+    assert ended(process)[0] == 130
+    assert job.is_dead()
 
 
 LIKE_SU = """

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import json
 import os
 import shutil
 from contextlib import nullcontext
@@ -15,6 +13,7 @@ import trio
 import coord
 from coord import blocking
 from tests.support.archives import unpack
+from tests.support.local_samples import assert_has_all_znodes, znodes
 from tests.support.waiting import until, wait_until
 from tests.windows import exports
 from tests.windows.servers import SESSION_SECONDS, Server, coord_after, stop
@@ -144,22 +143,13 @@ def test_kills_lose_no_acknowledged_write(start, tmp_path, has_scanner):
     assert not has_scanner or any(name.startswith("log.") for name in scanned)
 
 
-def znodes(zk, path=""):
-    """Return all znodes except the server's own, in the format of the samples."""
-    found = {}
-    for child in (f"{path}/{name}" for name in zk.children(path or "/")):
-        if child != "/zookeeper":
-            data, stat = zk.get(child)
-            found |= {child: [base64.b64encode(data).decode(), list(stat)], **znodes(zk, child)}
-    return found
-
-
 @pytest.mark.parametrize("archive", SAMPLES, ids=lambda archive: archive.name.partition(".")[0])
 def test_a_local_directory_of_a_release_on_linux_opens(tmp_path, local_directory, archive):
     samples = unpack(archive, tmp_path / "samples")
     shutil.copytree(samples / "local", local_directory)
     with blocking.connect(local_directory) as zk:
-        assert znodes(zk) == json.loads((samples / "znodes").read_text())
+        found = znodes(zk)
+    assert_has_all_znodes(found, samples)
 
 
 def test_a_data_directory_with_snapshots_from_linux_opens(start, tmp_path):

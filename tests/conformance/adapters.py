@@ -744,6 +744,12 @@ class Topics(Adapter):
         async with registry.register(self.api.BrokerInfo(1)):
             await registry.run_controller(1, self.api.Controller(self.zk, self.path).run)
 
+    async def await_control(self):
+        topics = self.make()
+        with suppress(NodeExists):  # `control` may not have created it yet.
+            await topics.create("orders", {0: [1]})
+        await self.body(await topics.wait_for_leaders("orders"))
+
     def shows_change(self, state):
         return bool(state.topics)
 

@@ -583,6 +583,8 @@ def an_attempt_succeeds_if_the_resource_is_free(scene):
         for args, keywords, _ in _attempts(scene, call) or [((), {}, None)]:
             with _case(f"{call.name} {args} {keywords}"):
                 scene.peer(call.allow)
+                if call.await_allow:
+                    scene.entered(scene.peer(call.await_allow))
                 _assert_succeeds(scene, call, _start_call(scene, call, args, keywords))
             scene.reset()
 

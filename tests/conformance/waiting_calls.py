@@ -35,6 +35,8 @@ class WaitingCall:
     """The options in trio and asyncio. In threads, every call also has `timeout`."""
     allow: str = "allow"
     """The peer's program that makes the resource free."""
+    await_allow: str | None = None
+    """The peer's program whose body starts once `allow` has taken effect, if `allow` keeps running."""
     occupy: str | None = "occupy"
     """The peer's program that makes the resource busy, or None if it is busy until `allow` runs."""
     zero_error: type[Exception] = trio.TooSlowError
@@ -96,6 +98,7 @@ def _topics_call(method, *arguments, **keywords):
         lambda _, topics, **options: getattr(topics, method)(*arguments, **keywords, **options),
         options=("timeout",),
         allow="control",
+        await_allow="await_control",
         acquires=False,
         checks_session=False,
     )

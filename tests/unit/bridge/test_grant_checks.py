@@ -96,6 +96,8 @@ def test_a_repeated_check_sees_a_loss(world, zk, grant, monkeypatch, event):
         grant.ensure()
     assert grant.lost
     assert grant.stopping
+    # The release may wait for a reply on a dropped connection, and only the clock ends that wait.
+    world.portal.call_sync(setattr, world.portal._clock, "rate", 1)
 
 
 def test_a_repeated_check_sees_a_closed_client(zk, grant):

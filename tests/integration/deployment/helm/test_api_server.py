@@ -36,6 +36,7 @@ RELEASES = {
     "0.12.0": "b425e5a2c3608d6111b2a5c980a3abd11fae174e",
     "0.13.0": "17d9d969482aa3eefb6121642050727cb6b827a6",
     "0.14.0": "d6539407a7b3be4044a4226d84638990e5786a88",
+    "0.15.0": "075964e2cfd9325395db93154327ebeff895fdb3",
 }
 """The commits of the releases with a chart."""
 GOOD = {"backup": {"enabled": True}, "extraConfig": ["maxClientCnxns=200"]}

@@ -97,8 +97,8 @@ def _load_tls(
     settings: dict[str, Any], prefix: str, key: str, file: str, notes: Notes | None = None
 ) -> TlsSettings | None:
     """Return the TLS settings with this prefix, which `key` enables. Raises `ConfigError` if their files are
-    unusable. Ports that also allow plaintext pass `notes`, and get a warning and None instead, because the
-    first release started with such files."""
+    unusable. Ports that also allow plaintext pass `notes`, and get a warning and None instead, because they
+    can still serve their plaintext clients."""
     crl = settings.get(f"{prefix}crl")
     named = {name: settings.get(f"{prefix}{name}.location") for name in ("keyStore", "trustStore")}
     where = {name: deferred.where if deferred else f"{file}: {key}" for name, deferred in named.items()}

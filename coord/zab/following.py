@@ -250,7 +250,7 @@ class Following:
 
     def _check_rollback(self, zxid: int) -> bool:
         """Refuse the leader and return False if going back to `zxid` would discard a committed write. This is
-        the only check of a leader whose version sends no `Lineage`."""
+        the only check of a leader whose `Lineage` begins after this member's watermark."""
         peer = self._peer
         if zxid < peer.watermark:  # the highest zxid known to be committed, even before a restart
             self._refuse(peer.watermark, UNKNOWN)
@@ -293,7 +293,7 @@ class Following:
             self.established = True
             self._peer.abstention_ticks = 0
             self._ticks_left = self._peer.timing.peer_timeout
-            if self.link is not None and self._peer.policy.may_serve_observers(self.leader):
+            if self.link is not None and self._peer.policy.serves_observers and self._peer.is_voter:
                 self.observer_master = ObserverMaster(self._peer, self.link, self._epoch)
 
     def _commit(self, zxid: int) -> None:

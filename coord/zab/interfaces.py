@@ -136,10 +136,6 @@ def _always(member: int) -> bool:
     return True
 
 
-def _never(member: int) -> bool:
-    return False
-
-
 class PeerPolicy(NamedTuple):
     """The questions that a peer asks its caller. Most take the id of another member."""
 
@@ -153,12 +149,10 @@ class PeerPolicy(NamedTuple):
     """Whether another server's handshake with this member is in progress."""
     may_vote_for: Callable[[int], bool] = _always
     """Whether a seeded member may vote for the candidate (see `election.seeded_vote_counts`)."""
-    may_serve_observers: Callable[[int], bool] = _never
-    """Whether this follower acts as an observer master under the leader."""
-    supports_early_commits: Callable[[int], bool] = _never
-    """Whether this leader may send the member `EarlyCommit`."""
-    supports_lineage: Callable[[int], bool] = _never
-    """Whether the member's version supports the message `Lineage`."""
+    serves_observers: bool = False
+    """Whether this member acts as an observer master while it follows as a voter."""
+    commits_early: bool = False
+    """Whether this member sends `EarlyCommit` while it leads."""
     new_epoch_tag: Callable[[], int] = int
     """Returns the tag that identifies a new epoch of this leader in its `Lineage`, or 0 for no tag."""
 

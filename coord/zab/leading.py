@@ -285,9 +285,7 @@ class Leading:
         for older in [other for other in self.learners if other.member == link.member]:
             self._drop(older)
         self.routes.add(link)
-        self.learners[link] = Learner(
-            link, commits_early=self._peer.policy.supports_early_commits(link.member)
-        )
+        self.learners[link] = Learner(link, commits_early=self._peer.policy.commits_early)
         return True
 
     def link_closed(self, link: Link) -> None:

@@ -113,7 +113,7 @@ class Learner:
 
     def send_lineage(self, peer: PeerCore) -> None:
         """Let the follower check that no commit is missing. A quorum must have accepted the epoch."""
-        if not self._has_lineage and peer.policy.supports_lineage(self.member):
+        if not self._has_lineage:
             peer.send(self.link, peer.lineage)
         self._has_lineage = True
 

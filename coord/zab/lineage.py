@@ -30,7 +30,7 @@ class Refusal(NamedTuple):
     """A zxid in this member's history that the leader's history lacks."""
     ours: Lineage
     theirs: Lineage
-    """The leader's lineage, or `UNKNOWN` if the leader's version does not send one."""
+    """The leader's lineage, or `UNKNOWN` if the leader was refused for a `Truncate` or an `Install`."""
 
 
 class LineageTracker:

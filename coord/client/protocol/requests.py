@@ -56,7 +56,7 @@ def check_listed_paths(chroot: str, paths: Iterable[str], operation: str) -> Non
             raise BadArguments(
                 f"the znode {chroot}{path} has an invalid path: {validation_error(path)}; coord 0.13.0 and "
                 "older accepted such names in a transaction. Delete the znode with kazoo, as "
-                '"Znodes with invalid paths" in docs/reference/upgrade_notes.md explains',
+                '"Znodes with invalid paths" in docs/reference/server_storage.md explains',
                 path=path,
                 operation=operation,
             )

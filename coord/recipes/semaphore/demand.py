@@ -2,7 +2,7 @@
 
 The semaphore is fair, so the caller cannot pass that waiter, and neither is ever served. To make this
 visible, each waiter publishes its *demand* in the GUID of its znode in the queue. The name keeps its format,
-so kazoo, Curator and older versions of coord are not affected. Their waiters count as wanting one permit.
+so kazoo and Curator are not affected. Their waiters count as wanting one permit.
 
 - Only a caller that holds permits, and is not the head of the queue, examines the queue.
 - It does so after joining the queue, so of two callers that block each other, the later one notices.

@@ -19,10 +19,11 @@ from coord.version import __version__
 
 # fmt: off
 _PARTS: Final = (
-    "errors.py", "limits.py", "wire/*.py", "state/*.py", "storage/*.py",
+    "version.py", "errors.py", "limits.py", "wire/*.py", "state/*.py", "storage/*.py",
     "server/disk/snapshot_from_log.py",
 )
 # fmt: on
+"""The version is a part, because a read replica also unpickles the `Config` of its server."""
 
 
 @cache

@@ -38,10 +38,6 @@ def everybody(member: int) -> bool:
     return True
 
 
-def nobody(member: int) -> bool:
-    return False
-
-
 class Member:
     def __init__(self, member_id: int, first: Configuration, *, early_commits: bool = True) -> None:
         self.id = member_id
@@ -71,6 +67,10 @@ class Member:
         """Return the snapshot's configuration, if it has one, and the changes in the log."""
         return stored_configurations(self.disk)
 
+    def _epoch_tag(self) -> int:
+        """A member leads each epoch at most once, so its id is unique among that epoch's tags."""
+        return self.id
+
     def _start(self) -> Peer:
         disk = self.disk
         first, changes = self._load_configurations()
@@ -87,7 +87,7 @@ class Member:
             configuration_in=self.configuration_in,
             lineage=disk.lineage,
             policy=PeerPolicy(
-                is_known=everybody, supports_early_commits=everybody if self.early_commits else nobody
+                is_known=everybody, commits_early=self.early_commits, new_epoch_tag=self._epoch_tag
             ),
         )
         self.view = list(disk.history)

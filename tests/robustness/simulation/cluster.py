@@ -62,7 +62,7 @@ class Cluster:
         self.recent_bytes = random.choice([30, 100, 300, RECENT_BYTES_MAX])
         self.in_flight_bytes = random.choice([1, 30, 100, IN_FLIGHT_BYTES_MAX])
         self.early_commits = Random(f"early commits {seed}").random() < 0.7
-        """Whether leaders send `EarlyCommit` to the members that support it."""
+        """Whether leaders send `EarlyCommit`."""
         self.has_observer_masters = Random(f"relays {seed}").random() < 0.5
         """Whether followers act as observer masters."""
         self.faults = Faults.draw(random)
@@ -74,8 +74,6 @@ class Cluster:
             random.choice([0.02, 0.1, 0.5, 1.5]), random.choice([0, 0, 0.1, 0.3]), random.choice([0, 0.1])
         )
         ids = [*sorted(self.quorum.voters), *self.observers, *self.spares]
-        self.old_version_id = Random(f"older {seed}").choice([*ids, *[None] * len(ids)])
-        """The id of a member whose version supports neither `EarlyCommit` nor `Lineage`, or None."""
         self.members = {member_id: self._make_member(member_id) for member_id in ids}
         if random.random() < 0.5:  # otherwise no member starts as a recovering voter
             for member in self.members.values():

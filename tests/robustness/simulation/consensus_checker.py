@@ -239,13 +239,9 @@ class ConsensusChecker:
         # A leader may get its quorum so late that a newer leader has already committed, including proposals
         # of older epochs. Such a leader cannot commit anything.
         last = max(zxid for of, zxid in self._committed_in.items() if of < epoch)
-        old_version_id = self.committed[
-            : bisect_right(self.committed, last, key=lambda entry: entry.last_zxid)
-        ]
-        known = min(len(member.view), len(old_version_id))
-        require(
-            member.view[:known] == old_version_id[:known], "%d leads without what is committed", member.id
-        )
+        earlier = self.committed[: bisect_right(self.committed, last, key=lambda entry: entry.last_zxid)]
+        known = min(len(member.view), len(earlier))
+        require(member.view[:known] == earlier[:known], "%d leads without what is committed", member.id)
         require(
             member.peer.history.logged >= last,
             "%d leads with %s, but %s is committed",

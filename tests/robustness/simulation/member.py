@@ -124,14 +124,9 @@ class Member(Process):
         return PeerPolicy(
             is_known=cluster.members.__contains__,
             contacted_members=cluster.members.keys,
-            may_serve_observers=lambda leader: (
-                cluster.has_observer_masters and leader != cluster.old_version_id and self.peer.is_voter
-            ),
-            supports_early_commits=lambda member: cluster.early_commits and member != cluster.old_version_id,
-            supports_lineage=lambda member: cluster.old_version_id not in (self.id, member),
-            new_epoch_tag=lambda: (
-                0 if self.id == cluster.old_version_id else int(1000 * cluster.now) << 8 | self.id
-            ),
+            serves_observers=cluster.has_observer_masters,
+            commits_early=cluster.early_commits,
+            new_epoch_tag=lambda: int(1000 * cluster.now) << 8 | self.id,
         )
 
     def crash(self, *, host_too: bool, disk_failed: bool = False) -> None:
@@ -161,7 +156,7 @@ class Member(Process):
         self._later(self.clock_rate, self._tick)
         self.peer.report_disk_health(self._disk_responsive)
         self.peer.tick()
-        if self.peer._core.ticks % 2 and self.id != self._cluster.old_version_id:
+        if self.peer._core.ticks % 2:
             self.disk.save_watermark(self.peer._core.durable_watermark)
         if self.peer._core.ticks % 25 == 0:
             self._cluster.checker.compare_lineages(self)

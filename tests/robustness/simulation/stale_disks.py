@@ -105,7 +105,8 @@ class StaleDisks(Cluster):
         super().__init__(seed, trace)
         self.quorum, self.observers, self.spares = Majority({1}), [], list(IDS[1:])
         self.first = Configuration(self.quorum)
-        self.old_version_id, self.has_observer_masters, self.faults = None, False, Faults.none()
+        self.has_observer_masters = False
+        self.faults = Faults.none()
         self.network.conditions = Conditions()
         self.members = {member_id: self._make_member(member_id) for member_id in IDS}
         for spare in self.spares:

@@ -32,6 +32,16 @@ def zk(world: World) -> Any:
 
 # -- acquiring ----------------------------------------------------------------------------------------
 
+
+@pytest.mark.parametrize("mistake", ["false", 5])
+@pytest.mark.parametrize("other", [{}, {"blocking": True, "wait": True}, {"blocking": False, "wait": False}])
+@pytest.mark.parametrize("name", ["blocking", "wait"])
+def test_a_mistaken_flag_is_refused(zk, name, other, mistake):
+    for recipe in (Lock(zk, "/a"), blocking.RateLimiter(zk, "/b", 1, 1)):
+        with pytest.raises(TypeError, match=f"{name} must be True or False"):
+            recipe.acquire(**other | {name: mistake})
+
+
 HELD: dict[str, tuple[Callable[[Client], Any], str]] = {
     "lock": (lambda zk: Lock(zk, "/a"), "acquire"),
     "reader": (lambda zk: blocking.ReadWriteLock(zk, "/a").read, "acquire"),

@@ -72,7 +72,6 @@ class Cluster:
         recent_bytes: int = RECENT_BYTES_MAX,
         in_flight_bytes: int = IN_FLIGHT_BYTES_MAX,
         early_commits: bool = False,
-        lineages: bool = False,
     ) -> None:
         self.quorum = quorum or Majority(voters)
         self.observers = list(observers)
@@ -80,7 +79,6 @@ class Cluster:
         self.recent_bytes = recent_bytes
         self.in_flight_bytes = in_flight_bytes
         self.early_commits = early_commits
-        self.lineages = lineages
         self._tags = count(1)
         self.masters: dict[int, int] = {}
         """Maps each observer to the follower that is its observer master."""
@@ -141,10 +139,9 @@ class Cluster:
                 in_flight_bytes=self.in_flight_bytes,
                 policy=PeerPolicy(
                     is_known=self.hosts.__contains__,
-                    may_serve_observers=lambda leader: bool(self.masters),
-                    supports_early_commits=lambda member: self.early_commits,
-                    supports_lineage=lambda member: self.lineages,
-                    new_epoch_tag=lambda: next(self._tags) if self.lineages else 0,
+                    serves_observers=bool(self.masters),
+                    commits_early=self.early_commits,
+                    new_epoch_tag=lambda: next(self._tags),
                 ),
             )
             host.role = host.peer.role

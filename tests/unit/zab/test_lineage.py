@@ -153,9 +153,9 @@ def test_no_watermark_is_saved_while_the_disk_has_a_replaced_tail():
 # -- with a stale disk ------------------------------------------------------------------------------------
 
 
-def rolled_back(*, lineages: bool) -> Cluster:
+def rolled_back() -> Cluster:
     """Members 1 and 3 have committed b"lost". Then 1 is rolled back, and writes with 2 while 3 is down."""
-    cluster = Cluster([1, 2, 3], lineages=lineages)
+    cluster = Cluster([1, 2, 3])
     cluster.start(1, 2, 3)
     cluster.run_until(cluster.serves)
     cluster.propose(cluster.leader, b"first")
@@ -174,9 +174,9 @@ def rolled_back(*, lineages: bool) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize(("lineages", "writes"), [(True, 0), (True, 2), (False, 0)])
-def test_a_member_keeps_the_write_that_its_leader_lacks(lineages, writes):
-    cluster = rolled_back(lineages=lineages)
+@pytest.mark.parametrize("writes", [0, 2])
+def test_a_member_keeps_the_write_that_its_leader_lacks(writes):
+    cluster = rolled_back()
     cluster.propose(cluster.leader, *[b"other"] * writes)
     cluster.start(3)
     cluster.run_until(lambda: cluster.peer(3).status().refusal is not None)
@@ -186,8 +186,21 @@ def test_a_member_keeps_the_write_that_its_leader_lacks(lineages, writes):
     assert cluster.serves([1, 2]), "the majority continues"
 
 
+def test_a_member_refuses_to_truncate_a_commit_even_if_the_lineage_proves_nothing():
+    cluster = rolled_back()
+    cluster.held = lambda sender, to, message: isinstance(message, Lineage)
+    cluster.start(3)
+    cluster.run_until(lambda: any(link.follower == 3 and link.in_flight[3] for link in cluster.connections))
+    (connection,) = (link for link in cluster.connections if link.follower == 3)
+    connection.in_flight[3][0] = lineage("9:0=9", "0:0")  # It begins after the member's watermark.
+    cluster.held = lambda sender, to, message: False
+    cluster.run_until_idle()
+    assert cluster.peer(3).status().refusal.theirs == UNKNOWN
+    assert cluster.log(3) == [b"first", b"lost"]
+
+
 def test_a_member_with_an_empty_disk_follows_again():
-    cluster = rolled_back(lineages=True)
+    cluster = rolled_back()
     cluster.propose(cluster.leader, b"other")
     cluster.hosts[3].disk.wipe()
     cluster.start(3)

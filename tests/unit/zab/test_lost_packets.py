@@ -17,7 +17,7 @@ FAILOVER_TICKS = TIMING.peer_timeout + TIMING.join_timeout + TIMING.handshake_ti
 
 def serving(size: int) -> Cluster:
     """Return an ensemble whose leader is the member with the highest id."""
-    cluster = Cluster(range(1, size + 1), timing=TIMING, lineages=True)
+    cluster = Cluster(range(1, size + 1), timing=TIMING)
     cluster.start(*cluster.hosts)
     cluster.run_until(cluster.serves)
     cluster.propose(size, b"committed")
@@ -224,7 +224,7 @@ def test_followers_that_time_out_now_and_then_do_not_disturb_the_leader() -> Non
 def test_a_hung_disk_does_not_prolong_an_abstention(noticed_after: int) -> None:
     """Member 3 abstains. Member 2 has an older history, and only member 1 to vote for it."""
     timing = Timing(join_timeout=1000)
-    cluster = Cluster([1, 2, 3], timing=timing, lineages=True)
+    cluster = Cluster([1, 2, 3], timing=timing)
     cluster.start(1, 2, 3)
     cluster.run_until(cluster.serves)
     lose_large(cluster, [3], [1, 2])

@@ -8,6 +8,7 @@ from contextlib import suppress
 import trio
 
 from coord.client.connection.hosts import Address, OpenStream
+from coord.security.tls_stream import TlsStream
 
 Ports = tuple[int, int]
 """The client's port and the server's port of a TCP connection."""
@@ -42,7 +43,7 @@ class StreamOpener:
 
 
 def _ports_of(stream: trio.abc.Stream, address: Address) -> Ports | None:
-    plain = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
+    plain = stream.transport if isinstance(stream, TlsStream) else stream
     with suppress(OSError):  # the connection has been reset
         if isinstance(plain, trio.SocketStream) and isinstance(name := plain.socket.getsockname(), tuple):
             return name[1], address.host.port

@@ -12,89 +12,22 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Callable, Collection
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
 from coord.config import Config
-from coord.limits import PEER_HANDSHAKE_SECONDS, RECEIVE_BYTES_MAX
+from coord.limits import PEER_HANDSHAKE_SECONDS
 from coord.replica.members.peer_info import PeerRejected
 from coord.security.certificates import matches_host, name_to_check
 from coord.security.tls_context import ReloadingContext, create_client_context, create_server_context
+from coord.security.tls_layer import HANDSHAKE_RECORD, TlsLayer
+from coord.security.tls_stream import OnAnswer, TlsStream, ignore_answer
 from coord.server.network.member_names import Resolver
-from coord.server.network.tls_layer import HANDSHAKE_RECORD, TlsLayer
 
 _CLOSED: Final = "the peer aborted the TLS handshake, which may have timed out"
 _SETTINGS_HINT: Final = "if this persists while the peer runs, check that it has sslQuorum or portUnification"
 """Only for outgoing connections: a peer that has begun a TLS handshake has the right settings."""
-
-OnAnswer: TypeAlias = Callable[[], None]
-"""Is called when the peer has answered a step of a handshake, so that the caller can renew a time limit."""
-
-
-def ignore_answer() -> None:
-    """The default `OnAnswer`, which does nothing."""
-
-
-class TlsStream(trio.abc.Stream):
-    """TLS over a trio stream. Unlike `trio.SSLStream`, it exposes its TLS state, so that the server's socket
-    loop can take over the connection after the handshake."""
-
-    def __init__(self, transport: trio.abc.Stream, layer: TlsLayer) -> None:
-        self.transport = transport
-        self.layer = layer
-        self.received = b""
-        """Decrypted bytes that have not been read yet."""
-        self._sending = trio.Lock()
-
-    async def do_handshake(self, on_answer: OnAnswer = ignore_answer) -> None:
-        """Raises `trio.BrokenResourceError` with a readable reason."""
-        self.layer.start_handshake()
-        await self._flush()
-        await self._receive()
-        on_answer()
-        while not self.layer.established:  # TLS 1.2 needs a second round trip
-            await self._receive()
-        on_answer()
-
-    async def _receive(self) -> None:
-        data = await self.transport.receive_some(RECEIVE_BYTES_MAX)
-        if not data:
-            self.layer.peer_closed = True
-            if not self.layer.established:
-                raise trio.BrokenResourceError("the peer closed the connection during the TLS handshake")
-            return
-        try:
-            self.received += self.layer.receive(bytes(data))
-        except ssl.SSLError as error:
-            await self._flush()
-            raise trio.BrokenResourceError(self.layer.explain(error)) from error
-        await self._flush()
-
-    async def _flush(self) -> None:
-        async with self._sending:
-            if self.layer.has_output:
-                await self.transport.send_all(self.layer.take_output())
-
-    async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        while not self.received and not self.layer.peer_closed:
-            await self._receive()
-        taken = self.received[:max_bytes]
-        self.received = self.received[len(taken) :]
-        return taken
-
-    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        try:
-            self.layer.send(memoryview(data))
-        except ssl.SSLError as error:  # the last received record was invalid
-            raise trio.BrokenResourceError(self.layer.explain(error)) from error
-        await self._flush()
-
-    async def wait_send_all_might_not_block(self) -> None:
-        await self.transport.wait_send_all_might_not_block()
-
-    async def aclose(self) -> None:
-        await self.transport.aclose()
 
 
 class MemberTls:

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import trustme
 
+from coord.security.tls_layer import TlsLayer
 from coord.security.tls_records import RECORD_BYTES
-from coord.server.network.tls_layer import TlsLayer
 
 
 @pytest.fixture(params=[ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], ids=["1.2", "1.3"])

@@ -9,10 +9,12 @@ import trio
 
 import coord
 from coord.config.values import Member
+from coord.limits import SET_WATCHES_CHUNK_BYTES
 from coord.testing import EmbeddedEnsemble, embedded_ensemble
 from coord.testing.embedded import make_config, server_nursery
 from coord.testing.faults import HOST, Port
 from tests.support.ensemble.lag import lagging
+from tests.support.waiting import time_limit
 
 LAG_SECONDS = 3.0
 OBSERVER = 4
@@ -41,10 +43,21 @@ async def ensemble_with_observer():
                 member.release()
 
 
+def member_with_role(ensemble, role):
+    follower, _, observer = (member for member in ensemble.members if member is not ensemble.leader)
+    return observer if role == "observer" else follower
+
+
 async def lag_for_a_while(member, task_status):
     async with lagging(member):
         task_status.started()
         await trio.sleep(LAG_SECONDS)
+
+
+async def create_all(zk, paths):
+    async with zk.transaction() as transaction:
+        for path in paths:
+            transaction.create(path)
 
 
 async def see_change_in_event(zk, writer):
@@ -91,8 +104,7 @@ async def after_getting_the_session_back(zk, writer, server):
 async def test_a_lagging_member_catches_up_before_it_answers(role, read):
     async with ensemble_with_observer() as ensemble:
         leader = await ensemble.wait_leader()
-        follower, _, observer = (member for member in ensemble.members if member is not leader)
-        server = observer if role == "observer" else follower
+        server = member_with_role(ensemble, role)
         async with (
             coord.connect(leader.connect_string) as writer,
             coord.connect(leader.connect_string) as zk,
@@ -103,6 +115,32 @@ async def test_a_lagging_member_catches_up_before_it_answers(role, read):
             await nursery.start(lag_for_a_while, server)
             data, _ = await read(zk, writer, server)
             assert data == b"new"
+
+
+@pytest.mark.parametrize("role", ["follower", "observer"])
+async def test_a_client_that_moves_to_a_lagging_member_misses_no_event(autojump_clock, role):
+    """The member has applied the first change when the client arrives, and applies the second one later."""
+    paths = [f"/{number:0200}" for number in range(SET_WATCHES_CHUNK_BYTES // 100)]  # several requests
+    async with ensemble_with_observer() as ensemble:
+        leader = await ensemble.wait_leader()
+        server = member_with_role(ensemble, role)
+        async with (
+            coord.connect(server.connect_string) as writer,
+            coord.connect(leader.connect_string) as zk,
+            coord.connect(leader.connect_string) as distant_writer,
+            trio.open_nursery() as nursery,
+        ):
+            watch = zk.watch()
+            for path in paths:
+                await zk.exists(path, watch=watch)
+            with ensemble.partition(zk):
+                await create_all(writer, paths[::2])
+                await nursery.start(lag_for_a_while, server)
+                await create_all(distant_writer, paths[1::2])
+                zk.set_hosts(server.connect_string)
+            with watch, time_limit("the events"):
+                events = [await watch.wait() for _ in paths]
+            assert sorted(event.path for event in events) == paths
 
 
 @pytest.mark.slow

@@ -162,7 +162,7 @@ async def test_a_name_returns_when_its_client_reconnects_to_a_restarted_server()
     async with embedded_server() as server, client_on("a", server) as holder:
         await holder.create("/lock", ephemeral=True)
         watch = holder.watch()
-        await holder.exists("/lock", watch=watch)  # setWatches precedes the announcement
+        await holder.exists("/lock", watch=watch)  # setWatches follows the announcement
         await server.restart()
         await holder.exists("/")
         assert await names_at(server, "/lock") == [f"a:{PID}"]

@@ -29,6 +29,7 @@ from coord.errors import (
     RequestTooLarge,
     SessionExpired,
 )
+from coord.wire.client_names import read_announcement
 from coord.wire.frames import FrameBuffer, FrameTooLarge, pack_frame
 from coord.wire.handshake import CLIENT_MARKER, COORD_PROTOCOL_VERSION
 from coord.wire.records import (
@@ -668,6 +669,23 @@ def test_watches_are_armed_again_relative_to_what_was_seen() -> None:
     assert SetWatchesRequest.from_bytes(body) == SetWatchesRequest(99, ["/d"], ["/e"], ["/c"])
     session.receive(notification(EventType.DELETED, "/d") + reply(Xid.SET_WATCHES), 0)
     assert WatchFired(WatchEvent(EventType.DELETED, "/d", -1), {ear}) in session.take_outcomes()
+
+
+def test_the_name_precedes_the_watches_and_its_reply_hides_no_missed_event() -> None:
+    """Over TLS, the server joins the missed events only for a client that has announced itself."""
+    session = opened()
+    session.set_client_name(b"worker")
+    session.watches.add(WatchKind.DATA, "/d", RecordingReceiver())
+    session.submit(get())
+    sent(session)
+    session.receive(reply(1, zxid=99), 0)
+    for _ in range(2):  # The first connection breaks before the missed events arrive.
+        session.detach()
+        reopen(session)
+        (xid, _, name), (_, _, watches) = sent(session)
+        assert read_announcement(name) == b"worker"
+        assert SetWatchesRequest.from_bytes(watches) == SetWatchesRequest(99, ["/d"], [], [])
+        session.receive(reply(xid, zxid=200, err=ErrorCode.NO_NODE), 0)
 
 
 def test_persistent_watches_outlive_the_session_and_others_do_not() -> None:

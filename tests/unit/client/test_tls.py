@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -13,7 +14,9 @@ import trio
 
 import coord
 from coord import aio, blocking
+from coord.client.connection.hosts import Address, Host
 from coord.client.connection.tls import tls_opener
+from coord.client.connection.transport import RECEIVE_BYTES, transport_of
 from coord.security.tls_context import create_client_context, create_server_context
 from coord.security.tls_settings import ClientAuth, TlsSettings
 from coord.testing import embedded_server
@@ -21,6 +24,7 @@ from tests.support.certificates import Authority
 from tests.support.servers import HOST
 from tests.support.threaded_server import ThreadedServer
 from tests.support.tls_servers import TlsFront, forward, tls_front
+from tests.support.waiting import time_limit
 from tests.unit.client.connection_failures import reason_of_no_connection
 
 
@@ -83,6 +87,58 @@ async def test_why_there_is_no_connection(
         async with tls_front(plain, create_server_context(server)) as hosts:
             assert (await reason_of_no_connection(hosts, client, caplog)).startswith(reason)
     assert "TLS" in await reason_of_no_connection(plain, knows, caplog)
+
+
+@asynccontextmanager
+async def tls_connection(authority):
+    """Yield the client's transport and the server's stream of one connection."""
+    context = create_server_context(authority.server_settings(client_auth=ClientAuth.NONE))
+    open_stream = tls_opener(TlsSettings.from_files(ca=authority.file))
+    (listener,) = await trio.open_ssl_over_tcp_listeners(0, context, host=HOST, https_compatible=True)
+    port = listener.transport_listener.socket.getsockname()[1]
+    accepted = []
+
+    async def accept():
+        accepted.append(await listener.accept())
+        await accepted[0].do_handshake()
+
+    async with listener, trio.open_nursery() as nursery:
+        nursery.start_soon(accept)
+        stream = await open_stream(Address(Host(HOST, port), HOST))
+    async with stream, accepted[0] as server:
+        yield transport_of(stream), server
+
+
+async def test_one_read_handles_all_records_that_have_arrived(authority):
+    """Otherwise a program with a busy loop falls behind the server's replies, and loses its locks."""
+    async with tls_connection(authority) as (transport, server):
+        for _ in range(200):
+            await server.send_all(b"x")
+        await server.aclose()
+        reads = [data async for data in reads_of(transport)]
+    assert b"".join(reads) == b"x" * 200
+    assert len(reads) < 20
+
+
+async def reads_of(transport):
+    while data := await transport.receive():
+        yield data
+
+
+async def test_a_read_is_bounded_and_does_not_wait_for_a_blocked_send(authority):
+    sent = bytes(range(256)) * 40_000  # more than the sockets' buffers hold
+    async with tls_connection(authority) as (transport, server), trio.open_nursery() as nursery:
+        transport.send(sent)
+        nursery.start_soon(transport.drained)
+        nursery.start_soon(server.send_all, sent)
+        received = bytearray()
+        with time_limit("the server's bytes"):
+            while len(received) < len(sent):
+                data = await transport.receive()
+                assert 0 < len(data) <= RECEIVE_BYTES
+                received += data
+        nursery.cancel_scope.cancel()
+    assert received == sent
 
 
 class Ends(coord.Observer):

@@ -9,9 +9,9 @@ from pathlib import Path
 import trio
 
 from coord.security.tls_context import create_client_context, create_server_context
+from coord.security.tls_layer import TlsLayer
 from coord.server.network.member_connections import MemberLink
 from coord.server.network.selector import SocketSelector
-from coord.server.network.tls_layer import TlsLayer
 from coord.wire.peer_codec import Message
 from coord.wire.peer_messages import Payload
 from coord.zab.interfaces import Link

@@ -19,8 +19,8 @@ from coord.cli.bench.engine import FIRST_XID, PING_NS, Engine
 from coord.cli.bench.stats import LOST, OUT_OF_ORDER, UNANSWERED
 from coord.cli.bench.workload import Plan, Workload, workload_of
 from coord.security.tls_context import create_client_context, create_server_context
+from coord.security.tls_layer import TlsLayer
 from coord.security.tls_settings import ClientAuth, TlsSettings
-from coord.server.network.tls_layer import TlsLayer
 from coord.wire.frames import FrameBuffer
 from coord.wire.records import Op, Xid
 from tests.support.certificates import Authority

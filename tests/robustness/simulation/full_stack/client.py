@@ -236,6 +236,10 @@ class Client(Process):
     def receive_part(self, end: Endpoint) -> None:
         raise AssertionError("no way to a client is narrow")
 
+    def _announcement_xid(self) -> int | None:
+        call = self.core.oldest_in_flight
+        return call.xid if call is not None and call.operation == "announcement" else None
+
     def receive(self, end: Endpoint, data: bytes) -> None:
         if end is not self._end:
             return
@@ -244,7 +248,7 @@ class Client(Process):
             if self._end is not end:
                 return
             if self.core.connected:
-                self.watch_checker.frame(frame)
+                self.watch_checker.frame(frame, self._announcement_xid())
             try:
                 self.core.receive(pack_frame(frame), self.now)
             except CoordError as error:

@@ -7,7 +7,7 @@ broken:
 - A client never sees an older zxid after a newer one, across all its connections and sessions.
 - A watch's event arrives before any reply that reflects the change, even if the client was disconnected when
   the change happened. As in ZooKeeper, an exists watch misses a znode that was created and deleted during a
-  disconnection.
+  disconnection. The reply to the client's announcement may precede missed events, because no caller sees it.
 - An event reports a real change with its zxid, and matches a watch. A one-shot watch fires once.
 - During one connection, a recursive watch reports every change below its znode, once and in order.
 """
@@ -76,14 +76,16 @@ class WatchChecker:
 
     # -- frames ---------------------------------------------------------------------------------------
 
-    def frame(self, frame: bytes) -> None:
+    def frame(self, frame: bytes, announcement_xid: int | None = None) -> None:
         """Check a frame before the client core receives it. The handshake's reply is not passed here."""
         xid, zxid, _ = _HEADER.unpack_from(frame)
         if xid == Xid.NOTIFICATION:
             record = WatcherEvent.from_bytes(frame, REPLY_HEADER_BYTES)
             self._event(zxid, EventType(record.type), record.path)
         elif xid != Xid.AUTH and zxid > 0:
-            self._reply(xid, zxid)
+            self._require_monotonic(zxid)
+            if not (xid == announcement_xid and self._catching_up):
+                self._reply(xid, zxid)
 
     def _event(self, zxid: int, type_: EventType, path: str) -> None:
         keys = [(path, of_children) for of_children in _FIRES[type_] if (path, of_children) in self._armed]
@@ -110,12 +112,14 @@ class WatchChecker:
             passed = missed is not None and (self._catching_up or missed <= zxid)
             require(passed, "%d hears what is old: %s", self._client, change)
 
-    def _reply(self, xid: int, zxid: int) -> None:
+    def _require_monotonic(self, zxid: int) -> None:
         require(
             zxid >= self.last_zxid,
             "%d sees %s after %s",
             *(self._client, format_zxid(zxid), format_zxid(self.last_zxid)),
         )
+
+    def _reply(self, xid: int, zxid: int) -> None:
         if xid == Xid.SET_WATCHES:
             self._rearmed(zxid)
         if zxid > self.last_zxid:

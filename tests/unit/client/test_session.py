@@ -11,6 +11,7 @@ import pytest
 
 from coord import limits
 from coord.client.protocol.calls import (
+    NO_PASSWORD,
     Call,
     ConnectionOpened,
     SessionEnded,
@@ -18,6 +19,7 @@ from coord.client.protocol.calls import (
     SessionState,
     WatchFired,
 )
+from coord.client.protocol.request_gate import FAILED_TRIALS_MAX
 from coord.client.protocol.session import Session
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import (
@@ -686,6 +688,21 @@ def test_the_name_precedes_the_watches_and_its_reply_hides_no_missed_event() -> 
         assert read_announcement(name) == b"worker"
         assert SetWatchesRequest.from_bytes(watches) == SetWatchesRequest(99, ["/d"], [], [])
         session.receive(reply(xid, zxid=200, err=ErrorCode.NO_NODE), 0)
+
+
+def test_an_unanswered_announcement_does_not_hide_that_another_server_lacks_set_watches2() -> None:
+    session = Session(12)
+    session.set_client_name(b"worker")
+    session.watches.add(WatchKind.PERSISTENT, "/p", RecordingReceiver())
+    session.submit(get())
+    tries = []
+    for _ in range(FAILED_TRIALS_MAX + 2):
+        session.attach(0)
+        session.outgoing(0)
+        session.receive(pack_frame(ConnectReply(0, 12_000, 7, NO_PASSWORD, False).encode()), 0)
+        tries += [op for _, op, _ in sent(session) if op == Op.SET_WATCHES2]
+        session.detach()
+    assert len(tries) == FAILED_TRIALS_MAX
 
 
 def test_persistent_watches_outlive_the_session_and_others_do_not() -> None:

@@ -690,7 +690,7 @@ def test_the_name_precedes_the_watches_and_its_reply_hides_no_missed_event() -> 
         session.receive(reply(xid, zxid=200, err=ErrorCode.NO_NODE), 0)
 
 
-def test_an_unanswered_announcement_does_not_hide_that_another_server_lacks_set_watches2() -> None:
+def test_the_announcement_does_not_hide_that_another_server_lacks_set_watches2() -> None:
     session = Session(12)
     session.set_client_name(b"worker")
     session.watches.add(WatchKind.PERSISTENT, "/p", RecordingReceiver())

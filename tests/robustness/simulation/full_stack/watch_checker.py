@@ -37,6 +37,7 @@ _FIRES: Final[dict[int, tuple[bool, ...]]] = {
 class WatchChecker:
     def __init__(self, client: int, state_checker: StateChecker) -> None:
         self.last_zxid = 0
+        self._newest_zxid = 0  # unlike `last_zxid`, this includes the announcement's reply
         self._client = client
         self._state_checker = state_checker
         self._armed: dict[tuple[str, bool], tuple[int, set[WatchKind]]] = {}
@@ -114,10 +115,11 @@ class WatchChecker:
 
     def _require_monotonic(self, zxid: int) -> None:
         require(
-            zxid >= self.last_zxid,
+            zxid >= self._newest_zxid,
             "%d sees %s after %s",
-            *(self._client, format_zxid(zxid), format_zxid(self.last_zxid)),
+            *(self._client, format_zxid(zxid), format_zxid(self._newest_zxid)),
         )
+        self._newest_zxid = zxid
 
     def _reply(self, xid: int, zxid: int) -> None:
         if xid == Xid.SET_WATCHES:

@@ -102,6 +102,7 @@ def test_an_observer_joins_once_its_observer_master_has_caught_up() -> None:
     cluster.run(ticks=3)
     assert NewEpoch in sent
     assert Truncate not in sent  # it would remove committed entries
+    assert cluster.peer(11).status().refusal is None  # it would take 1's lineage for that of a stale disk
     assert not cluster.peer(11).has_live_leader
     cluster.hosts[1].disk_hangs = False
     cluster.run_until(cluster.serves)

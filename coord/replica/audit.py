@@ -8,6 +8,9 @@ coord adds four operations to ZooKeeper's: createSession, closeSession, raiseTok
 is logged only if it fails. It also appends the field digest_names. That field lists the names in `user` that
 the client chose itself, because the digest scheme accepts any name with any password.
 
+A create that also creates its missing parents has a line for each of them. Their znode_type is persistent, or
+coord's own implicit_parent.
+
 The routine failures of a lock are not logged: a createContainer for an existing znode, alone or at the
 start of a multi, and a create2 of an ephemeral sequential znode whose parent is missing.
 """
@@ -21,6 +24,7 @@ from coord.errors import ErrorCode, ProtocolError
 from coord.internal.logs import one_line
 from coord.state.tree import CONFIG
 from coord.state.writes import Change
+from coord.wire.implicit_parents import unpack_parents
 from coord.wire.jute import pack_int
 from coord.wire.log_entry import Identities, Request
 from coord.wire.records import (
@@ -95,7 +99,7 @@ class Audit:
             op = origin.pipeline.head_op
             body = _SET_CONFIG if op == Op.SET_DATA and err == ErrorCode.NO_AUTH else b""
         try:
-            lines = list(_describe_request(op, body, err, reply))
+            lines = [*_describe_parents(op, body, changes), *_describe_request(op, body, err, reply)]
         except ProtocolError:  # the request was malformed, so it changed nothing
             lines = [{"operation": Op(op).logged_as}]
         for line in lines:
@@ -147,6 +151,15 @@ def _is_routine_failure(op: int, body: bytes, err: int, reply: bytes) -> bool:
     if op == Op.CREATE2:
         return err == ErrorCode.NO_NODE and body.endswith(_EPHEMERAL_SEQUENTIAL)
     return op == Op.CREATE_CONTAINER and err == ErrorCode.NODE_EXISTS
+
+
+def _describe_parents(op: int, body: bytes, changes: Sequence[Change]) -> Iterator[dict[str, str]]:
+    """Yield the fields of an audit line for each missing parent that a create has created."""
+    if op in (Op.CREATE, Op.CREATE2) and changes and (parents := unpack_parents(body)):
+        *created, _ = (path for type_, path, _ in changes if type_ == EventType.CREATED)
+        for path in created:
+            kind = "implicit_parent" if parents.is_implicit(path) else "persistent"
+            yield {"operation": Op(op).logged_as, "znode": path, "znode_type": kind}
 
 
 def _describe_request(op: int, body: bytes, err: int, reply: bytes) -> Iterator[dict[str, str]]:

@@ -113,7 +113,7 @@ NO_LIFETIME: Final = -1
 def hash_of(path: str, node: Node, lifetime: int | None) -> int:
     """Return the hash of one znode. The two functions below and `TreeLoader` inline the same computation.
 
-    `lifetime` is the TTL in ms, 0 for a container, or None for any other znode.
+    `lifetime` is the TTL in ms, 0 for a container, -2 for an implicit parent, or None for any other znode.
     """
     data = node.data
     first = pack_first(

@@ -12,7 +12,8 @@ the order of the znodes that use them. The storage layer adds the file format an
 - The next chunks each have up to `NODES_PER_CHUNK` znodes or `SNAPSHOT_CHUNK_BYTES` of data. They are sorted
   by path, so parents precede their children. Each znode is a *row*: ``[path, data, ACL index, czxid, mzxid,
   ctime, mtime, version, aversion, owner, creates, pzxid, lifetime]``. `owner` is the ephemeral owner,
-  `creates` counts the children ever created, and `lifetime` is the TTL in ms, 0 for a container, or null.
+  `creates` counts the children ever created, and `lifetime` is the TTL in ms, 0 for a container, -2 for an
+  implicit parent, or null.
 - The trailer is ``[number of znodes, digest]``, which readers verify. The digest is the lower 64 bits of the
   *fingerprint*, the sum of the znodes' hashes.
 

@@ -1,14 +1,17 @@
-"""Lists what the recipes must not leave on a server: ephemeral znodes, empty containers and watches."""
+"""Lists what the recipes must not leave on a server: ephemeral znodes, empty containers and watches.
+
+An implicit parent counts as a container.
+"""
 
 from __future__ import annotations
 
-from coord.state.tree import CONTAINER
+from coord.state.tree import is_ttl
 
 
 def leftovers(replica, prefix="/"):
     """Describe each one whose path starts with `prefix`, which may be a tuple of alternatives."""
     tree = replica.machine.tree
-    containers = [path for path, lifetime in tree.lifetimes.items() if lifetime == CONTAINER]
+    containers = [path for path, lifetime in tree.lifetimes.items() if not is_ttl(lifetime)]
     found = {
         "ephemeral znode": [path for paths in tree.ephemerals.values() for path in paths],
         "empty container": [path for path in containers if not tree.nodes[path].children],

@@ -10,7 +10,7 @@ import trio
 
 import coord
 from coord import blocking
-from coord.state.tree import CONTAINER
+from coord.state.tree import is_ttl
 from coord.testing import embedded_server
 
 
@@ -59,5 +59,5 @@ async def _read_with_ordinary_server(directory):
 
     async with embedded_server(data_dir=directory) as server:
         lifetimes = server._running_server().replica.machine.tree.lifetimes
-        containers = {path for path, lifetime in lifetimes.items() if lifetime == CONTAINER}
+        containers = {path for path, lifetime in lifetimes.items() if not is_ttl(lifetime)}
         return await trio.to_thread.run_sync(read, server.connect_string), containers

@@ -6,7 +6,8 @@ from random import Random
 from typing import NamedTuple
 
 from coord.wire.digest_ids import digest_id
-from coord.wire.jute import pack_bool, pack_buffer, pack_int, pack_long, pack_ustring, pack_vector
+from coord.wire.implicit_parents import ParentsRequest, with_parents
+from coord.wire.jute import INT, pack_bool, pack_buffer, pack_int, pack_long, pack_ustring, pack_vector
 from coord.wire.records import MULTI_END, OPEN_ACL, Op, pack_multi_header
 from tests.robustness.odd_requests.reconfig_grammar import ReconfigGrammar
 from tests.robustness.odd_requests.values import INTS, LONGS, NUMERALS, WORDS, Chooser
@@ -61,6 +62,7 @@ class Grammar(Chooser):
             *(self._multi, self._many_children, self._reconfig, self._raise_tokens, self._sync),
             *(self._read, self._multi_read, self._page, self._selection, self._client_name, self._backup),
             *(self._watch, self._resume, self._set_watches, self._auth, self._session, self._reserved),
+            self._create_with_parents,
         ]
         """Each rule names its opcodes, so that a test notices an opcode without a rule."""
         candidates = [*self.rules, self._arbitrary]
@@ -127,6 +129,11 @@ class Grammar(Chooser):
             ttl = self.pick([1, 100, self.pick(LONGS)])
             return op, znode + self._int(5, 6) + pack_long(ttl)
         return op, znode + self._int(0, 0, 0, 1, 2, 3, 4)
+
+    def _create_with_parents(self) -> Request:
+        create = self._path() + self._data() + self._acl() + self._int(1, 3, 3)
+        (depth,) = INT.unpack(self._int(0, 1, 2))
+        return Op.CREATE2, with_parents(create, ParentsRequest(depth, self._acl()))
 
     def _delete(self) -> Request:
         return Op.DELETE, self._path() + self._int(-1)

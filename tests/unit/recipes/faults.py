@@ -228,10 +228,10 @@ class World:
 
 
 @asynccontextmanager
-async def open_world(members: int) -> AsyncIterator[World]:
+async def open_world(members: int, **settings: object) -> AsyncIterator[World]:
     """Create a `World`. Needs an autojump clock."""
     async with AsyncExitStack() as stack:
-        server = await stack.enter_async_context(embedded_server(tick_time=5.0))
+        server = await stack.enter_async_context(embedded_server(tick_time=5.0, **settings))
         zk = await stack.enter_async_context(coord.connect(server.connect_string, timeout=TIMEOUT))
         nursery = await stack.enter_async_context(trio.open_nursery())
         world = World(server, zk, [], nursery)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from pathlib import Path
 from threading import Thread
@@ -199,9 +200,25 @@ async def test_a_lock_logs_a_failure_only_if_it_is_refused(tmp_path: Path) -> No
                     pass
         serving.cancel_scope.cancel()
     text = (tmp_path / "audit.log").read_text()
-    assert text.count("znode_type=container") == 1
+    assert text.count("znode_type=implicit_parent") == 1
     (failure,) = [line for line in text.splitlines() if "result=failure" in line]
     assert "operation=multiOperation" in failure
+
+
+async def test_each_parent_that_a_lock_creates_is_logged(tmp_path: Path) -> None:
+    config = Config(client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path, audit_enable=True)
+    async with trio.open_nursery() as serving:
+        server: Server = await serving.start(server_with_hooks(config).run)
+        async with connect(f"127.0.0.1:{server.port}") as zk, Lock(zk, "/orders/7/lock") as grant:
+            pass
+        serving.cancel_scope.cancel()
+    text = (tmp_path / "audit.log").read_text()
+    assert re.findall(r"operation=create\tznode=(\S+)\tznode_type=(\w+)\tresult=success", text) == [
+        ("/orders", "persistent"),
+        ("/orders/7", "implicit_parent"),
+        ("/orders/7/lock", "implicit_parent"),
+        (grant.path, "ephemeral_sequential"),
+    ]
 
 
 async def test_a_refused_write_of_the_member_list_names_its_znode(tmp_path: Path) -> None:

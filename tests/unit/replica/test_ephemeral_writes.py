@@ -7,8 +7,10 @@ import random
 import pytest
 
 from coord.replica.ephemeral_writes import BATCHES_MAX, MULTI_OPERATIONS_MAX, are_ephemeral
+from coord.wire.implicit_parents import ParentsRequest, with_parents
 from coord.wire.log_entry import Batch
 from coord.wire.records import (
+    OPEN_ACL,
     CheckVersionRequest,
     CreateMode,
     CreateRequest,
@@ -29,6 +31,11 @@ PATHS = ["/a", "/b", "/a/a", "/a/b", "/b/a", "/a/0000000000", "/a/0000000001", "
 
 def create(path, flags=CreateMode.EPHEMERAL, op=Op.CREATE):
     return op, CreateRequest(path, b"", OPEN, flags)
+
+
+def create_with_parents(path):
+    op, request = create(path)
+    return op, with_parents(request.encode(), ParentsRequest(1, OPEN_ACL))
 
 
 def delete(path):
@@ -58,6 +65,7 @@ def log():
 DEFERRED = {
     "create": create("/new"),
     "sequential create2": create("/used/lock-", CreateMode.EPHEMERAL_SEQUENTIAL, Op.CREATE2),
+    "create that needs no new parent": create_with_parents("/used/lock"),
     "delete": delete("/ephemeral"),
     "createContainer of a used container": create("/used", CreateMode.CONTAINER, Op.CREATE_CONTAINER),
     "multi that starts with such a createContainer": multi(
@@ -79,6 +87,8 @@ SYNCED = {
     "sequential createContainer": create("/used", CreateMode.PERSISTENT_SEQUENTIAL, Op.CREATE_CONTAINER),
     "multi that creates a container": multi(create("/new", CreateMode.CONTAINER, Op.CREATE_CONTAINER)),
     "first child of a container": create("/unused/child"),
+    "create with missing parents": create_with_parents("/new/lock"),
+    "create below a znode that may be deleted first": create_with_parents("/ephemeral/lock"),
     "delete": delete("/persistent"),
     "delete of a container": delete("/unused"),
     "setData": (Op.SET_DATA, SetDataRequest("/persistent", b"x", -1)),

@@ -24,10 +24,10 @@ def test_the_password_is_the_one_that_zookeeper_computes() -> None:
 
 
 def test_the_option_gives_every_session_zookeepers_password() -> None:
-    before = Member()
+    before = Member(max_feature_level=5)
     [old, quiet] = [before.open_client().connection.session_id for _ in range(2)]
     secret = before.replica.machine.secret
-    member = Member(before.log, before.replica.peer.epochs, zookeeper_passwords=True)
+    member = Member(before.log, before.replica.peer.epochs, zookeeper_passwords=True, max_feature_level=5)
     machine = member.replica.machine
     assert (machine.feature_level, machine.sessions.with_zookeeper_password) == (5, {old, quiet})
     first = resumed(member, old, password_of(old, secret)).connect_reply()

@@ -38,6 +38,8 @@ ANYONE = Id("world", "anyone")
 OPEN = [ACL(31, ANYONE)]
 SESSION = 0x1001
 OTHER = 0x1002
+IMPLICIT_PARENTS_OPTIONS = bytes([1, 0, 0, 0, 0, 1, 1, 1, 1])
+"""The entry that raises the feature level to 9, and leaves the options of a new machine."""
 
 
 @dataclass(eq=False)

@@ -16,6 +16,7 @@ from coord.wire.records import ACL, EventType, Id, Stat
 CREATED, DELETED = EventType.CREATED, EventType.DELETED
 DATA, CHILDREN = EventType.DATA_CHANGED, EventType.CHILDREN_CHANGED
 SPECIAL = ("/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config")
+IMPLICIT = -2
 VALID = re.compile(r"/|(/(?!\.\.?(/|$))[^/\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+)+")
 
 
@@ -50,6 +51,7 @@ class ReferenceModel:
     zxid: int = 0
     time_ms: int = 0
     identities: tuple[Id, ...] = ()
+    has_implicit_parents: bool = False
 
     def __post_init__(self) -> None:
         for path in SPECIAL:
@@ -140,7 +142,58 @@ class ReferenceModel:
         node.mtime = self.time_ms
         self.nodes[parent].creates += 1
         self.events += [(CREATED, path), (CHILDREN, parent)]
+        if flags in (2, 6):
+            self.claim(parent)
+        above = self.nodes[parent]
+        is_new_container = above.lifetime == 0 and above.czxid == self.zxid and not above.data
+        if self.has_implicit_parents and node.owner and is_new_container:
+            above.lifetime = IMPLICIT
         return path
+
+    def create_alone(
+        self,
+        session_id: int,
+        path: str,
+        data: bytes | None,
+        acl: list[ACL],
+        flags: int,
+        parents: tuple[int, list[ACL]] | None = None,
+    ) -> str:
+        """A plain create outside a multi. `parents` has the persistent depth and the ancestors' ACL."""
+        try:
+            return self.create(session_id, path, data, acl, flags)
+        except Rejected as rejected:
+            if rejected.code == E.NODE_EXISTS and flags in (0, 4):
+                self.claim(path)
+            if not (rejected.code == E.NO_NODE and flags in (1, 3) and parents and self.has_implicit_parents):
+                raise
+        persistent_depth, ancestors_acl = parents
+        names = path.split("/")
+        before = self.snapshot()
+        try:
+            for depth in range(1, len(names) - 1):
+                if (parent := "/".join(names[: depth + 1])) not in self.nodes:
+                    self.create(session_id, parent, b"", acl if depth == len(names) - 2 else ancestors_acl, 0)
+                    self.nodes[parent].lifetime = IMPLICIT if depth > persistent_depth else None
+            return self.create(session_id, path, data, acl, flags)
+        except Rejected:
+            self.restore(before)
+            raise Rejected(E.NO_NODE) from None
+
+    def claim(self, path: str) -> None:
+        if self.nodes[path].lifetime == IMPLICIT:
+            self.nodes[path].lifetime = None
+
+    def enable_implicit_parents(self) -> None:
+        if self.has_implicit_parents:
+            return
+        self.has_implicit_parents = True
+        for path, node in self.nodes.items():
+            kinds = {bool(self.nodes[f"{path.rstrip('/')}/{name}"].owner) for name in self.children(path)}
+            if node.lifetime == 0 and node.data and node.version > 0 and False not in kinds:
+                node.lifetime = None
+            if node.lifetime == 0 and not node.data and node.creates > 0 and kinds != {False}:
+                node.lifetime = IMPLICIT
 
     def delete(self, path: str, version: int) -> None:
         if "/" not in path or "\0" in path or path in SPECIAL:
@@ -180,6 +233,8 @@ class ReferenceModel:
         node = self.nodes[path]
         node.data, node.mzxid, node.mtime = data, self.zxid, self.time_ms
         node.version += 1
+        if data:
+            self.claim(path)
         self.events.append((DATA, path))
         return self.stat(path)
 
@@ -203,6 +258,7 @@ class ReferenceModel:
             raise Rejected(E.BAD_VERSION)
         node.acl = acl
         node.aversion += 1
+        self.claim(path)
         return self.stat(path)
 
     def close_session(self, session_id: int) -> None:
@@ -225,7 +281,7 @@ class ReferenceModel:
             path
             for path, node in self.nodes.items()
             if node.lifetime is not None and not self.children(path)
-            if (node.creates > 0 if node.lifetime == 0 else self.time_ms - node.mtime > node.lifetime)
+            if (node.creates > 0 if node.lifetime <= 0 else self.time_ms - node.mtime > node.lifetime)
         }
 
     def snapshot(self) -> tuple[dict[str, Znode], dict[int, int]]:

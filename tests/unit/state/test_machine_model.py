@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from operator import add
 from typing import Any
 
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 
 from coord.errors import ErrorCode
 from coord.state.machine import Machine
+from coord.wire.implicit_parents import ParentsRequest, with_parents
+from coord.wire.jute import pack_vector
 from coord.wire.records import (
     ACL,
     REPLY_OF,
@@ -32,6 +35,7 @@ from coord.wire.records import (
     encode_multi,
 )
 from tests.support.extent import extent
+from tests.unit.state.applier import IMPLICIT_PARENTS_OPTIONS
 from tests.unit.state.reference_model import ReferenceModel, Rejected
 
 ANYONE = Id("world", "anyone")
@@ -69,6 +73,9 @@ CREATES = st.one_of(
         st.builds(CreateTTLRequest, PATHS, DATA, ACLS, st.sampled_from([5, 6]), st.sampled_from([5, 50])),
     ),
 )
+CONTENDERS = st.builds(
+    CreateRequest, PATHS | st.builds("{}/c".format, PATHS), DATA, ACLS, st.sampled_from([1, 3, 3, 0])
+)
 PARTS: st.SearchStrategy[Part] = st.one_of(
     CREATES,
     CREATES,
@@ -105,6 +112,11 @@ def perform(model: ReferenceModel, session_id: int, op: int, request: Any) -> li
         return [model.set_acl(request.path, request.acl, request.version)]
     (model.delete if op == Op.DELETE else model.check)(request.path, request.version)
     return []
+
+
+def create_alone(model: ReferenceModel, session_id: int, op: int, request: Any, parents=None) -> list[Any]:
+    path = model.create_alone(session_id, request.path, request.data, request.acl, request.flags, parents)
+    return [path] if op == Op.CREATE else [path, model.stat(path)]
 
 
 class MachineModel(RuleBasedStateMachine):
@@ -157,12 +169,33 @@ class MachineModel(RuleBasedStateMachine):
     @rule(session_id=SESSIONS, part=PARTS)
     def write(self, session_id: int, part: Part) -> None:
         op, request = part
-        err, reply, expected = self.both(
-            op, request.encode(), session_id, lambda: perform(self.model, session_id, op, request)
-        )
+        expect = partial(create_alone if op in (Op.CREATE, Op.CREATE2) else perform, self.model, session_id)
+        err, reply, expected = self.both(op, request.encode(), session_id, partial(expect, op, request))
         if not err:
             decoded = REPLY_OF[op].from_bytes(reply)
             assert [getattr(decoded, name) for name in decoded.FIELDS] == expected
+
+    @rule(session_id=SESSIONS, request=CONTENDERS, depth=st.integers(0, 2), acl=ACLS)
+    def create_with_parents(
+        self, session_id: int, request: CreateRequest, depth: int, acl: list[ACL]
+    ) -> None:
+        parents = ParentsRequest(depth, pack_vector([entry.encode() for entry in acl]))
+        expect = partial(create_alone, self.model, session_id, Op.CREATE, request, (depth, acl))
+        self.both(Op.CREATE, with_parents(request.encode(), parents), session_id, expect)
+
+    @rule(path=PATHS, data=DATA, contender=st.booleans())
+    def create_container_with_child(self, path: str, data: bytes | None, contender: bool) -> None:
+        child = CreateRequest(f"{path}/a", b"", OPEN, int(contender))
+        self.multi(1, [(Op.CREATE_CONTAINER, CreateRequest(path, data, OPEN, 4)), (Op.CREATE, child)])
+
+    @initialize(is_raised=st.booleans())
+    def begin(self, is_raised: bool) -> None:
+        if is_raised:
+            self.raise_feature_level()
+
+    @rule()
+    def raise_feature_level(self) -> None:
+        self.both(Op.SET_OPTIONS, IMPLICIT_PARENTS_OPTIONS, 0, self.model.enable_implicit_parents, False)
 
     @rule(path=PATHS, acl=ACLS, version=VERSIONS)
     def set_acl(self, path: str, acl: list[ACL], version: int) -> None:
@@ -221,6 +254,8 @@ class MachineModel(RuleBasedStateMachine):
         owned = {(owner, path) for owner, paths in tree.ephemerals.items() for path in paths}
         assert owned == {(node.owner, path) for path, node in model.nodes.items() if node.owner}
         assert all(tree.ephemerals.values())
+        mortal = {path: node.lifetime for path, node in model.nodes.items() if node.lifetime is not None}
+        assert tree.lifetimes == mortal
         due = {path for path in self.machine.tree.nodes if self.machine.is_reapable(path, model.time_ms)}
         assert due == model.reapable()
         assert tree.data_bytes == sum(len(path) + len(n.data or b"") for path, n in model.nodes.items())

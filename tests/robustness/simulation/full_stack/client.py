@@ -26,7 +26,9 @@ from coord.client.protocol.session import Session
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import CoordError, ErrorCode, ProtocolError
 from coord.replica.clients.session_tracker import is_local
+from coord.wire import records
 from coord.wire.frames import FrameBuffer, pack_frame
+from coord.wire.implicit_parents import ParentsRequest, with_parents
 from coord.wire.records import (
     REPLY_HEADER_BYTES,
     AddWatchMode,
@@ -63,6 +65,8 @@ TICK = 2.0
 REGISTERS: Final = ("/r0", "/r1", "/r2")
 PARENTS: Final = ("/q", "/e")
 FLAGS: Final = ("/f0", "/f1")
+KEYS: Final = ("/k/0", "/k/1", "/k/2")
+"""The znodes below which the clients create implicit parents."""
 CALLS_MAX = 12
 EPHEMERALS_MAX = 4
 
@@ -580,10 +584,30 @@ class Client(Process):
     def create_sequential(self) -> None:
         self._create("/q/n", CreateMode.PERSISTENT_SEQUENTIAL, self._record_created)
 
-    def create_ephemeral(self) -> None:
+    @property
+    def _may_create_ephemeral(self) -> bool:
         stays_local = self._ensemble.config.local_sessions_enabled and self.id % 3 > 0
-        if len(self._own) < EPHEMERALS_MAX and not stays_local:
+        return len(self._own) < EPHEMERALS_MAX and not stays_local
+
+    def create_ephemeral(self) -> None:
+        if self._may_create_ephemeral:
             self._create("/e/n", CreateMode.EPHEMERAL_SEQUENTIAL, self._record_created)
+
+    def create_with_parents(self) -> None:
+        if self._may_create_ephemeral:
+            path = f"{self._random.choice(KEYS)}/lock/n"
+            create = CreateRequest(path, self._value(), list(OPEN_ACL), CreateMode.EPHEMERAL_SEQUENTIAL)
+            body = with_parents(create.encode(), ParentsRequest(1, records.OPEN_ACL))
+            self._write(Op.CREATE, None, self._record_created, body=body)
+
+    def claim_or_delete_parent(self) -> None:
+        path = self._random.choice(KEYS) + self._random.choice(["", "/lock"])
+        requests = [
+            (Op.SET_DATA, SetDataRequest(path, self._value(), ANY)),
+            (Op.CREATE, CreateRequest(path, self._value(), list(OPEN_ACL), CreateMode.PERSISTENT)),
+            (Op.DELETE, DeleteRequest(path, ANY)),
+        ]
+        self._write(*self._random.choice(requests))
 
     def _record_created(self, call: Call, error: int, result: Result) -> None:
         if isinstance(result, str):
@@ -639,6 +663,8 @@ _ACTIONS: Final[list[tuple[Callable[[Client], None], float]]] = [
     (Client.raise_or_lower_flag, 2),
     (Client.create_sequential, 2),
     (Client.create_ephemeral, 2),
+    (Client.create_with_parents, 1),
+    (Client.claim_or_delete_parent, 1),
     (Client.delete_own, 1),
     (Client.close_session, 0.3),
 ]

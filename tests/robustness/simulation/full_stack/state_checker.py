@@ -21,13 +21,17 @@ from collections.abc import Callable, Iterable
 from operator import itemgetter
 from typing import Any, Generic, NamedTuple, TypeVar
 
+from coord import OPEN_ACL
 from coord.errors import ErrorCode
+from coord.state.feature_levels import IMPLICIT_PARENTS, OPTION_COUNTS
 from coord.state.machine import Machine
+from coord.wire.implicit_parents import unpack_parents
 from coord.wire.jute import Reader
 from coord.wire.log_entry import Batch
 from coord.wire.records import (
     MULTI_WRITE_OPS,
     REQUEST_OF,
+    CreateRequest,
     CreateSessionRequest,
     EventType,
     Op,
@@ -183,8 +187,18 @@ class StateChecker:
                 model_node.czxid,
                 model_node.mzxid,
                 model_node.pzxid,
+                model_node.lifetime,
             )
-            actual = node and (node.data, node.version, node.owner, node.czxid, node.mzxid, node.pzxid)
+            lifetime = machine.tree.lifetimes.get(path)
+            actual = node and (
+                node.data,
+                node.version,
+                node.owner,
+                node.czxid,
+                node.mzxid,
+                node.pzxid,
+                lifetime,
+            )
             require(
                 expected == actual,
                 "at %s %s is %s, not %s",
@@ -263,13 +277,25 @@ class StateChecker:
                     return Reader(body).read_int(), None
                 case Op.SET_MEMBERS:
                     model.set_members(body)
+                case Op.SET_OPTIONS if len(body) >= OPTION_COUNTS[IMPLICIT_PARENTS]:
+                    model.enable_implicit_parents()
                 case Op.SET_SECRET | Op.SET_OPTIONS | Op.NOOP:
                     pass
+                case Op.CREATE:
+                    return 0, self._create_alone(session_id, body)
                 case _:
                     return 0, self._part(session_id, op, REQUEST_OF[op].from_bytes(body))
         except Rejected as rejection:
             return rejection.code, None
         return 0, None
+
+    def _create_alone(self, session_id: int, body: bytes) -> str:
+        create = CreateRequest.from_bytes(body)
+        asked = unpack_parents(body)
+        parents = asked and (asked.persistent_depth, list(OPEN_ACL))
+        return self.model.create_alone(
+            session_id, create.path, create.data, create.acl, create.flags, parents
+        )
 
     def _multi(self, session_id: int, body: bytes) -> list[tuple[int, str | int | None]]:
         operations = list(operations_of(body, MULTI_WRITE_OPS))

@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from coord import READ_ACL, Client, NoAuth, NodeExists, SessionHandle
+from coord import READ_ACL, Client, NoAuth, NodeExists, NoNode, SessionHandle
 from recipes import (
     Barrier,
     DoubleBarrier,
@@ -54,18 +54,30 @@ async def lock(work: Workload) -> None:
 
 
 async def lock_per_key(work: Workload) -> None:
-    """Most paths are new, and many callers are cancelled or refused. Only the final checks apply."""
+    """Most paths are new, and many callers are cancelled or refused. Some then store data on a path, while
+    the server may be deleting it. All acknowledged data must stay."""
     keys = count()
+    written: list[str] = []
 
     async def attempt(zk: Client) -> None:
-        path = f"{PATH}/{next(keys) * 2 // 3}"  # sometimes two callers race to create it
+        key = f"{PATH}/{next(keys) * 2 // 3}"  # sometimes two callers race to create it
+        path = f"{key}/lock"
         acl = READ_ACL if work.random.random() < 0.1 else None
         seconds = work.random.choice([0, 0.001, 0.01, 0.1, 1]) * work.random.random()
         with trio.move_on_after(seconds), suppress(NoAuth):
             async with Lock(zk, path, acl=acl) as grant:
                 work.record_grant(zk, grant, "grants on new paths")
+        if work.random.random() < 0.3:
+            await work.pause(3)
+            with suppress(NoNode):
+                await zk.set(parent := work.random.choice([key, path]), b"data")
+                written.append(parent)
 
     await work.contend(attempt, times=10)
+    await trio.sleep(10)  # several scans
+    for path in written:
+        assert work.exists(path), f"the data on {path} is lost"
+    work.done["claimed parents"] += len(written)
 
 
 async def election(work: Workload) -> None:

@@ -14,6 +14,7 @@ from coord import ACL, Id, NoAuth, Perms, QuotaExceeded
 from coord.config import Config
 from coord.errors import ErrorCode
 from coord.state import writes
+from coord.state.feature_levels import UNUSED_CONTAINERS
 from coord.state.refused import Refused
 from coord.testing import embedded_server
 from coord.wire.records import Op
@@ -127,7 +128,7 @@ async def test_a_server_without_containers_gets_a_persistent_parent(block, monke
         raise Refused(ErrorCode.UNIMPLEMENTED)
 
     monkeypatch.setitem(writes._MULTI_OPERATIONS, Op.CREATE_CONTAINER, refuse)  # imitates such a server
-    async with open_world(0) as world:
+    async with open_world(0, max_feature_level=UNUSED_CONTAINERS) as world:
         await use(block, world.zk, "/keys/key")
         assert await world.zk.exists("/keys/key")
         assert not world.server.server.replica.machine.tree.lifetimes

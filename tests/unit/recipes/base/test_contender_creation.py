@@ -13,6 +13,7 @@ import coord
 from coord import ACL, Id, Loss, NoAuth, Perms
 from coord.client.contender_creation import RECENT_SECONDS, REPEATED_DATA_BYTES_MAX
 from coord.state import reads
+from coord.state.feature_levels import IMPLICIT_PARENTS
 from coord.state.tree import CONTAINER
 from coord.testing import embedded_ensemble
 from coord.wire.records import ACK_PROBE_PATH, Op
@@ -28,6 +29,11 @@ PATH = "/locks/key"
 ONE_TRIP = [Op.CREATE2, Op.CREATE_CONTAINER, Op.GET_CHILDREN2]
 IF_IT_EXISTS = [Op.CREATE2, Op.GET_CHILDREN2]
 IF_IT_IS_MISSING = [Op.CREATE_CONTAINER, Op.GET_CHILDREN2]
+WITH_CONTAINERS = IMPLICIT_PARENTS - 1
+
+on_both_levels = pytest.mark.parametrize(
+    ("level", "to_create_path"), [(WITH_CONTAINERS, IF_IT_IS_MISSING), (IMPLICIT_PARENTS, [])]
+)
 
 
 def anyone(perms):
@@ -52,9 +58,12 @@ async def assert_deletion_ends_the_grant(zk, delete):
         await hold()
 
 
-async def test_only_the_locks_own_path_is_a_container_with_the_locks_acl():
+async def test_without_implicit_parents_only_the_locks_own_path_is_a_container_with_the_locks_acl():
     acl = anyone(Perms.ALL & ~Perms.ADMIN)
-    async with open_world(0) as world, coord.connect(f"{world.server.connect_string}/chroot") as zk:
+    async with (
+        open_world(0, max_feature_level=WITH_CONTAINERS) as world,
+        coord.connect(f"{world.server.connect_string}/chroot") as zk,
+    ):
         for path in ("/", "/a/b/first", "/a/b/second"):
             async with Lock(zk, path, acl=acl):
                 pass
@@ -64,21 +73,25 @@ async def test_only_the_locks_own_path_is_a_container_with_the_locks_acl():
         assert (await zk.get_acl("/a/b"))[0] == list(coord.OPEN_ACL)
 
 
-async def test_a_path_that_was_just_used_is_created_only_if_it_is_missing():
-    async with open_world(1) as world:
+@on_both_levels
+async def test_a_path_that_was_just_used_is_created_only_if_it_is_missing(level, to_create_path):
+    async with open_world(1, max_feature_level=level) as world:
         (member,) = world.members
         await world.zk.create("/locks")
         assert await requests_of(member) == ONE_TRIP
         assert await requests_of(member) == IF_IT_EXISTS
         await world.zk.delete(PATH)
-        assert await requests_of(member) == IF_IT_EXISTS + IF_IT_IS_MISSING
+        assert await requests_of(member) == IF_IT_EXISTS + to_create_path
         await world.zk.delete(PATH)
         await trio.sleep(2 * RECENT_SECONDS)
         assert await requests_of(member) == ONE_TRIP
 
 
-@pytest.mark.parametrize("change", ["created", "deleted"])
-async def test_a_path_that_changes_between_the_two_writes_gets_one_contender(change):
+@pytest.mark.parametrize(
+    ("change", "level"),
+    [("created", WITH_CONTAINERS), ("deleted", WITH_CONTAINERS), ("deleted", IMPLICIT_PARENTS)],
+)
+async def test_a_path_that_changes_between_the_two_writes_gets_one_contender(change, level):
     """If the path is created, both writes fail. If it is deleted with the contender, both succeed."""
 
     async def hold():
@@ -86,7 +99,7 @@ async def test_a_path_that_changes_between_the_two_writes_gets_one_contender(cha
             assert await world.zk.children(PATH) == [grant.path.rpartition("/")[2]]
             assert (await world.zk.exists(grant.path)).czxid == grant.token
 
-    async with open_world(1) as world, trio.open_nursery() as nursery:
+    async with open_world(1, max_feature_level=level) as world, trio.open_nursery() as nursery:
         (member,) = world.members
         await world.zk.ensure_path(PATH if change == "deleted" else "/locks")
         held = member.proxy.hold(Op.CREATE_CONTAINER)
@@ -98,13 +111,14 @@ async def test_a_path_that_changes_between_the_two_writes_gets_one_contender(cha
     assert member.proxy.requests == [*ONE_TRIP, *(IF_IT_EXISTS if change == "created" else []), Op.DELETE]
 
 
-async def test_much_data_is_not_sent_twice():
-    async with open_world(1) as world:
+@on_both_levels
+async def test_much_data_is_not_sent_twice(level, to_create_path):
+    async with open_world(1, max_feature_level=level) as world:
         (member,) = world.members
         await world.zk.create("/locks")
         assert await requests_of(member, "/locks/a", data=bytes(REPEATED_DATA_BYTES_MAX)) == ONE_TRIP
         requests = await requests_of(member, "/locks/b", data=bytes(REPEATED_DATA_BYTES_MAX + 1))
-        assert requests == IF_IT_EXISTS + IF_IT_IS_MISSING
+        assert requests == IF_IT_EXISTS + to_create_path
 
 
 async def test_a_client_that_may_not_create_the_path_is_denied_only_once():
@@ -121,7 +135,8 @@ async def test_a_client_that_may_not_create_the_path_is_denied_only_once():
 
 @pytest.mark.parametrize("fault", ["swallow_reply", "lose_request"])
 @pytest.mark.parametrize("op", ONE_TRIP, ids=lambda op: op.name)
-async def test_after_a_lost_message_the_holder_has_one_znode_and_watches_it(op, fault):
+@pytest.mark.parametrize("level", [WITH_CONTAINERS, IMPLICIT_PARENTS])
+async def test_after_a_lost_message_the_holder_has_one_znode_and_watches_it(op, fault, level):
     async def delete(path):
         assert member.proxy.lost.is_set()
         await member.zk.janitor.idle()
@@ -129,12 +144,14 @@ async def test_after_a_lost_message_the_holder_has_one_znode_and_watches_it(op, 
         await wait_all_tasks_blocked()
         await world.zk.delete(path)
 
-    async with open_world(1) as world:
+    async with open_world(1, max_feature_level=level) as world:
         (member,) = world.members
         await world.zk.create("/locks")
         getattr(member.proxy, fault)(op)
         await assert_deletion_ends_the_grant(member.zk, delete)
-        assert member.proxy.requests.count(Op.CREATE_CONTAINER) == 1
+        is_multi_lost = fault == "lose_request" and op != Op.GET_CHILDREN2
+        is_repeated = level == WITH_CONTAINERS  # otherwise the plain create creates the path
+        assert member.proxy.requests.count(Op.CREATE_CONTAINER) == int(is_repeated or not is_multi_lost)
 
 
 @pytest.mark.slow

@@ -163,7 +163,8 @@ class ReferenceModel:
         try:
             return self.create(session_id, path, data, acl, flags)
         except Rejected as rejected:
-            if rejected.code == E.NODE_EXISTS and flags in (0, 4):
+            may_use = rejected.code == E.NO_AUTH and path in self.nodes and self.allowed(path, 2 | 4 | 16)
+            if (rejected.code == E.NODE_EXISTS or may_use) and flags in (0, 4):
                 self.claim(path)
             if not (rejected.code == E.NO_NODE and flags in (1, 3) and parents and self.has_implicit_parents):
                 raise
@@ -189,10 +190,12 @@ class ReferenceModel:
             return
         self.has_implicit_parents = True
         for path, node in self.nodes.items():
-            kinds = {bool(self.nodes[f"{path.rstrip('/')}/{name}"].owner) for name in self.children(path)}
-            if node.lifetime == 0 and node.data and node.version > 0 and False not in kinds:
+            children = [self.nodes[f"{path}/{name}"] for name in self.children(path) if path != "/"]
+            if node.lifetime != 0 or any((child.lifetime or 0) > 0 for child in children):
+                continue
+            if node.data and node.version > 0:
                 node.lifetime = None
-            if node.lifetime == 0 and not node.data and node.creates > 0 and kinds != {False}:
+            if not node.data and node.creates > 0:
                 node.lifetime = IMPLICIT
 
     def delete(self, path: str, version: int) -> None:

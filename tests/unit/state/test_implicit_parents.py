@@ -11,12 +11,14 @@ from coord.state.tree import CONTAINER, IMPLICIT
 from coord.state.writes import MISSING_PARENTS_MAX
 from coord.wire.implicit_parents import ParentsRequest, with_parents
 from coord.wire.records import (
+    ACL,
     OPEN_ACL,
     CreateMode,
     CreateRequest,
     CreateTTLRequest,
     DeleteRequest,
     EventType,
+    Id,
     Op,
     PathRequest,
     Perms,
@@ -129,6 +131,17 @@ def test_other_writes_claim_nothing(log, idle, write):
     assert log.machine.tree.lifetimes == {idle: IMPLICIT}
 
 
+@pytest.mark.parametrize(("perms", "lifetimes"), [(Perms.WRITE, {}), (Perms.READ, {"/a/b": IMPLICIT})])
+def test_without_create_on_the_parent_a_claim_needs_a_permission_on_the_znode(log, perms, lifetimes):
+    ann = Id("digest", "ann:x")
+    log.identities = (ann,)
+    assert contend(log, "/a/b", acl=[*only(perms), ACL(Perms.CREATE, ann)]) == 0
+    log.identities = ()
+    log.ok(Op.SET_ACL, SetACLRequest("/a", only(Perms.READ), -1))
+    assert log.err(*create("/a/b")) == ErrorCode.NO_AUTH
+    assert log.machine.tree.lifetimes == lifetimes
+
+
 def test_only_a_successful_multi_claims(log, idle):
     log.multi(set_data(idle), create(idle))
     assert log.machine.tree.lifetimes == {idle: IMPLICIT}
@@ -158,7 +171,8 @@ def test_an_explicit_container_is_still_deleted_with_its_data(log):
 
 
 HELD = create("/a/n", CreateMode.EPHEMERAL)
-CHILD = create("/a/touch")
+CHILD = create("/a/pending")
+TTL_CHILD = Op.CREATE_TTL, CreateTTLRequest("/a/touch", b"", OPEN, CreateMode.PERSISTENT_WITH_TTL, 5)
 
 
 @pytest.mark.parametrize(
@@ -166,22 +180,34 @@ CHILD = create("/a/touch")
     [
         (b"", [HELD, set_data("/a")], None),
         (b"", [HELD, set_data("/a"), delete("/a/n")], None),
-        (b"", [CHILD, set_data("/a")], CONTAINER),
-        (b"", [CHILD, HELD, set_data("/a")], CONTAINER),
+        (b"", [CHILD, set_data("/a")], None),
+        (b"", [TTL_CHILD, HELD, set_data("/a")], CONTAINER),
         (b"own", [HELD], CONTAINER),
         (b"", [HELD], IMPLICIT),
         (b"", [HELD, CHILD], IMPLICIT),
         (b"", [HELD, delete("/a/n")], IMPLICIT),
-        (b"", [CHILD], CONTAINER),
+        (b"", [CHILD], IMPLICIT),
+        (b"", [TTL_CHILD], CONTAINER),
         (b"", [], CONTAINER),
     ],
 )
 def test_the_rise_converts_the_containers_that_may_be_a_locks(data, writes, lifetime):
     log = Applier()
     log.multi(create("/a", CreateMode.CONTAINER, data), *writes)
-    assert Machine.restore(log.machine.snapshot()).tree.lifetimes == {"/a": CONTAINER}
+    assert Machine.restore(log.machine.snapshot()).tree.lifetimes["/a"] == CONTAINER
     raise_level(log)
     assert Machine.restore(log.machine.snapshot()).tree.lifetimes.get("/a") == lifetime
+
+
+def test_the_rise_converts_many_containers_in_steps():
+    log = Applier()
+    for number in range(10):
+        log.multi(create(f"/{number}", CreateMode.CONTAINER), create(f"/{number}/n"))
+    machine = log.machine
+    machine.tree.step = 2
+    assert machine.needs_steps(0, Op.SET_OPTIONS, IMPLICIT_PARENTS_OPTIONS)
+    steps = machine.apply_in_steps(log.zxid + 1, 0, 0, Op.SET_OPTIONS, (), IMPLICIT_PARENTS_OPTIONS)
+    assert [list(machine.tree.lifetimes.values()).count(IMPLICIT) for _ in steps] == [2, 4, 6, 8, 10]
 
 
 def test_zookeeper_gets_a_persistent_znode(log, idle, tmp_path):

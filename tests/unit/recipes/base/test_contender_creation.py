@@ -31,10 +31,6 @@ IF_IT_EXISTS = [Op.CREATE2, Op.GET_CHILDREN2]
 IF_IT_IS_MISSING = [Op.CREATE_CONTAINER, Op.GET_CHILDREN2]
 WITH_CONTAINERS = IMPLICIT_PARENTS - 1
 
-on_both_levels = pytest.mark.parametrize(
-    ("level", "to_create_path"), [(WITH_CONTAINERS, IF_IT_IS_MISSING), (IMPLICIT_PARENTS, [])]
-)
-
 
 def anyone(perms):
     return [ACL(perms, Id("world", "anyone"))]
@@ -73,7 +69,9 @@ async def test_without_implicit_parents_only_the_locks_own_path_is_a_container_w
         assert (await zk.get_acl("/a/b"))[0] == list(coord.OPEN_ACL)
 
 
-@on_both_levels
+@pytest.mark.parametrize(
+    ("level", "to_create_path"), [(WITH_CONTAINERS, IF_IT_IS_MISSING), (IMPLICIT_PARENTS, [])]
+)
 async def test_a_path_that_was_just_used_is_created_only_if_it_is_missing(level, to_create_path):
     async with open_world(1, max_feature_level=level) as world:
         (member,) = world.members
@@ -111,14 +109,13 @@ async def test_a_path_that_changes_between_the_two_writes_gets_one_contender(cha
     assert member.proxy.requests == [*ONE_TRIP, *(IF_IT_EXISTS if change == "created" else []), Op.DELETE]
 
 
-@on_both_levels
-async def test_much_data_is_not_sent_twice(level, to_create_path):
-    async with open_world(1, max_feature_level=level) as world:
+async def test_much_data_is_not_sent_twice():
+    async with open_world(1) as world:
         (member,) = world.members
         await world.zk.create("/locks")
         assert await requests_of(member, "/locks/a", data=bytes(REPEATED_DATA_BYTES_MAX)) == ONE_TRIP
         requests = await requests_of(member, "/locks/b", data=bytes(REPEATED_DATA_BYTES_MAX + 1))
-        assert requests == IF_IT_EXISTS + to_create_path
+        assert requests == IF_IT_EXISTS + IF_IT_IS_MISSING
 
 
 async def test_a_client_that_may_not_create_the_path_is_denied_only_once():

@@ -9,6 +9,7 @@ import trio
 
 import coord
 from coord import ACL, CREATOR_ACL, Id, InvalidACL, NoAuth, Perms
+from coord.limits import ACL_ENTRIES_MAX
 from coord.state.feature_levels import IMPLICIT_PARENTS
 from coord.state.writes import MISSING_PARENTS_MAX
 from coord.testing import embedded_ensemble, embedded_server
@@ -83,9 +84,11 @@ async def test_a_counter_gives_no_number_twice():
 
 
 @pytest.mark.parametrize("claim", [lambda zk: Barrier(zk, PATH).close(), lambda zk: zk.ensure_path(PATH)])
-async def test_a_closed_barrier_and_an_ensured_path_stay(claim):
+@pytest.mark.parametrize("parents_acl", [coord.OPEN_ACL, coord.READ_ACL], ids=["open", "without CREATE"])
+async def test_a_closed_barrier_and_an_ensured_path_stay(claim, parents_acl):
     async with client() as zk:
         await use(Lock(zk, PATH))
+        await zk.set_acl("/orders/7", parents_acl)
         await claim(zk)
         await after_scans()
         assert await zk.exists(PATH)
@@ -129,6 +132,17 @@ async def test_an_ancestor_gets_no_digest_acl_that_would_lock_everyone_out():
         with pytest.raises(InvalidACL):
             await use(Lock(zk, PATH, acl=coord.OPEN_ACL))
         assert await zk.children("/") == ["zookeeper"]
+
+
+async def test_the_default_acl_does_not_count_toward_the_limit_of_the_locks_acl():
+    def users(name):
+        others = (ACL(Perms.ALL, Id("digest", f"{name}{number}:x")) for number in range(ACL_ENTRIES_MAX - 1))
+        return [*coord.OPEN_ACL, *others]
+
+    async with client(default_acl=users("a")) as zk:
+        await zk.ensure_path(PATH)
+        async with Lock(zk, PATH, acl=users("b")) as grant:
+            assert (await zk.get_acl(grant.path))[0] == users("b")
 
 
 async def test_a_path_with_too_many_missing_ancestors_works_and_keeps_its_data():

@@ -59,7 +59,6 @@ REASONS: dict[str, dict[tuple[str, str], str]] = {
     "coord.state.machine": {
         ("Machine", "set"): SCHEMES,
         ("STEPWISE_OPS", "set"): LOOKUPS,
-        ("_convert_containers", "set"): LOOKUPS,
         ("_set_options", "set"): SCHEMES,
     },
     "coord.state.selection": {("import", "sys"): "`sys.intern` returns an equal string"},

@@ -190,12 +190,10 @@ class ReferenceModel:
             return
         self.has_implicit_parents = True
         for path, node in self.nodes.items():
-            children = [self.nodes[f"{path}/{name}"] for name in self.children(path) if path != "/"]
-            if node.lifetime != 0 or any((child.lifetime or 0) > 0 for child in children):
-                continue
-            if node.data and node.version > 0:
+            kinds = {bool(self.nodes[f"{path.rstrip('/')}/{name}"].owner) for name in self.children(path)}
+            if node.lifetime == 0 and node.data and node.version > 0 and False not in kinds:
                 node.lifetime = None
-            if not node.data and node.creates > 0:
+            if node.lifetime == 0 and not node.data and node.creates > 0 and kinds != {False}:
                 node.lifetime = IMPLICIT
 
     def delete(self, path: str, version: int) -> None:

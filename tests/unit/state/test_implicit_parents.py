@@ -180,13 +180,13 @@ TTL_CHILD = Op.CREATE_TTL, CreateTTLRequest("/a/touch", b"", OPEN, CreateMode.PE
     [
         (b"", [HELD, set_data("/a")], None),
         (b"", [HELD, set_data("/a"), delete("/a/n")], None),
-        (b"", [CHILD, set_data("/a")], None),
+        (b"", [CHILD, set_data("/a")], CONTAINER),
         (b"", [TTL_CHILD, HELD, set_data("/a")], CONTAINER),
         (b"own", [HELD], CONTAINER),
         (b"", [HELD], IMPLICIT),
         (b"", [HELD, CHILD], IMPLICIT),
         (b"", [HELD, delete("/a/n")], IMPLICIT),
-        (b"", [CHILD], IMPLICIT),
+        (b"", [CHILD], CONTAINER),
         (b"", [TTL_CHILD], CONTAINER),
         (b"", [], CONTAINER),
     ],
@@ -202,7 +202,7 @@ def test_the_rise_converts_the_containers_that_may_be_a_locks(data, writes, life
 def test_the_rise_converts_many_containers_in_steps():
     log = Applier()
     for number in range(10):
-        log.multi(create(f"/{number}", CreateMode.CONTAINER), create(f"/{number}/n"))
+        log.multi(create(f"/{number}", CreateMode.CONTAINER), create(f"/{number}/n", CreateMode.EPHEMERAL))
     machine = log.machine
     machine.tree.step = 2
     assert machine.needs_steps(0, Op.SET_OPTIONS, IMPLICIT_PARENTS_OPTIONS)

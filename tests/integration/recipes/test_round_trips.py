@@ -58,8 +58,8 @@ class Meter(Direction):
 
 
 @asynccontextmanager
-async def metered_server(directory):
-    settings = {"tick_time": 30, "max_session_timeout": SESSION_SECONDS}
+async def metered_server(directory, **settings):
+    settings |= {"tick_time": 30, "max_session_timeout": SESSION_SECONDS}
     async with embedded_server(data_dir=directory, **settings) as server, trio.open_nursery() as nursery:
         async with coord.connect(server.connect_string) as zk:
             await zk.ensure_path("/locks/existing")
@@ -155,7 +155,7 @@ async def test_a_new_path_on_another_server_takes_no_more_round_trips_than_with_
             zk.stop()
             zk.close()
 
-    async with metered_server(tmp_path) as meter:
+    async with metered_server(tmp_path, max_feature_level=8) as meter:  # It has no implicit parents either.
         await trio.to_thread.run_sync(use_kazoo)
         ((kazoo_trips, _),) = meter.readings
         async with coord.connect(meter.hosts, timeout=SESSION_SECONDS) as zk:

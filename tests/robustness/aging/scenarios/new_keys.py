@@ -36,7 +36,7 @@ async def leases(site, zk):
     yield lambda key: take_and_release(recipes.Lease(zk, f"/leases/{key}", 5))
 
 
-@scenario(remaining_znodes(PERSISTENT_PATH, 1))
+@scenario()
 async def multiple_leases(site, zk):
     yield lambda key: take_and_release(recipes.MultiLease(zk, path=f"/leases/{key}", count=2, seconds=5))
 

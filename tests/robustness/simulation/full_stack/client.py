@@ -598,7 +598,12 @@ class Client(Process):
             path = f"{self._random.choice(KEYS)}/lock/n"
             create = CreateRequest(path, self._value(), list(OPEN_ACL), CreateMode.EPHEMERAL_SEQUENTIAL)
             body = with_parents(create.encode(), ParentsRequest(1, records.OPEN_ACL))
-            self._write(Op.CREATE, None, self._record_created, body=body)
+            self._write(Op.CREATE, None, self._record_contender, body=body)
+
+    def _record_contender(self, call: Call, error: int, result: Result) -> None:
+        """Its number may repeat, because the clients also delete its parent. The model checks the number."""
+        if isinstance(result, str):
+            self._own.append(result)
 
     def claim_or_delete_parent(self) -> None:
         path = self._random.choice(KEYS) + self._random.choice(["", "/lock"])

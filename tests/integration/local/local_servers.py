@@ -46,14 +46,26 @@ async def refused(directory: Path) -> str:
 
 def kill_servers(directory: Path) -> None:
     """Kill the local servers in or below the directory, and wait until they have ended."""
+    killed = set()
 
     def none_is_left() -> bool:
         for server in (servers := servers_of(directory)):
+            killed.add(server)
             with suppress(ProcessLookupError):
                 os.kill(server, signal.SIGKILL)
-        return not servers
+        return not servers and not any(map(_may_have_open_files, killed))
 
     wait_until(none_is_left, f"the servers of {directory} end")
+
+
+def _may_have_open_files(process: int) -> bool:
+    """On Linux, a killed process loses its command line first. Its socket still accepts connections until
+    all its threads have ended."""
+    try:
+        status = Path(f"/proc/{process}/status").read_text()
+    except OSError:
+        return False
+    return "\nState:\tZ" not in status or "\nThreads:\t1\n" not in status
 
 
 def servers_of(directory: Path) -> list[int]:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from datetime import timedelta
 from functools import partial
 
@@ -15,7 +15,7 @@ import pytest
 import trio
 
 import recipes
-from coord.recipes.base.stopping import POLL_SECONDS, REFUSALS_MAX
+from coord.recipes.base.stopping import GRACE_SECONDS, POLL_SECONDS, REFUSALS_MAX
 from coord.testing.scene import SESSION_SECONDS
 from tests.conformance import adapters
 from tests.conformance.scene import Scene, open_world
@@ -168,6 +168,154 @@ def test_without_a_period_the_function_is_cancelled_at_once(service, grace):
     service.start(lambda _: service.sleep(), grace)
     service.request()
     service.assert_ends("cancelled")
+
+
+@pytest.mark.sampled
+@each_request
+def test_by_default_a_function_that_has_tested_stopping_finishes_its_piece_of_work(service):
+    async def function(grant):
+        while not grant.stopping:
+            await service.sleep(GRACE_SECONDS - 1)
+            grant.ensure()
+            await service.zk.create(f"{service.scene.root}/record")
+
+    service.start(function, grace=None)
+    service.request()
+    service.assert_running()
+    service.advance(GRACE_SECONDS - 0.5)
+    service.assert_ends("returned")
+    assert "record" in service.children(service.scene.root)
+
+
+def test_by_default_a_function_that_waits_for_the_request_gets_the_period(service):
+    async def function(grant):
+        await grant.wait_stopping()
+        await service.sleep()
+
+    service.start(function, grace=None)
+    service.request()
+    service.advance(GRACE_SECONDS - 0.5)
+    service.assert_running()
+    service.advance(1)
+    service.assert_ends("cancelled", warnings=1)
+
+
+def test_a_period_of_zero_cancels_a_function_that_has_tested_stopping(service):
+    async def function(grant):
+        while not grant.stopping:
+            await service.take(1)
+
+    service.put(b"a")
+    service.start(function, grace=0)
+    service.request()
+    service.assert_ends("cancelled")
+
+
+@pytest.mark.parametrize("limit", [{}, {"timeout": 60}, {"wait": False}], ids=str)
+def test_by_default_a_function_that_has_not_tested_stopping_finishes_only_its_item(service, limit):
+    async def function(grant):
+        with suppress(trio.TooSlowError, trio.WouldBlock):
+            while True:
+                await service.take(1, **limit)
+        service.events.append("the batch is finished")
+
+    service.put(b"a", b"b")
+    service.start(function, grace=None)
+    service.request()
+    service.advance(1.5)
+    service.assert_ends("cancelled")
+    assert set(service.events) <= {"began a", "finished a"}  # the end of the block can raise the cancellation
+    assert service.drain() == {"b": 1}
+
+
+def test_by_default_no_task_of_such_a_function_takes_the_request_for_an_empty_queue(service):
+    async def function(grant):
+        await service.with_tasks(partial(service.take, 2), poll)
+
+    async def poll():
+        await service.sleep(0.5)
+        while True:
+            await service.try_take(timeout=60)
+
+    service.put(b"a")
+    service.start(function, grace=None)
+    service.advance(1)
+    service.request()
+    service.put(b"b")
+    service.advance(1.5)
+    service.assert_ends("cancelled")
+    assert set(service.events) <= {"began a", "finished a"}  # the end of the block can raise the cancellation
+    assert service.drain() == {"b": 1}
+
+
+@pytest.mark.parametrize("items", [[], [b"a", b"b"]], ids=["idle", "busy"])
+def test_by_default_such_a_function_is_cancelled_in_the_run_of_a_queue(service, items):
+    async def work(item):
+        await service.sleep(1)
+        service.events.append(item.data)
+
+    async def function(grant):
+        await service.queue.run(work)
+        service.events.append("the queue was stopped")
+
+    service.put(*items)
+    service.start(function, grace=None)
+    service.request()
+    service.advance(1.5 if items else 0)
+    service.assert_ends("cancelled")
+    assert service.events == items[:1]
+    assert service.drain() == ({"b": 1} if items else {})
+
+
+def test_by_default_the_period_limits_the_item_of_such_a_function(service):
+    service.put(b"a")
+    service.start(lambda _: service.take(math.inf), grace=None)
+    service.request()
+    service.advance(GRACE_SECONDS - 0.5)
+    service.assert_running()
+    service.advance(1)
+    service.assert_ends("cancelled", warnings=1)
+
+
+def test_the_cleanup_of_such_a_function_takes_items_in_any_task(scene, service):
+    async def function(grant):
+        try:
+            await service.sleep()
+        finally:
+            with trio.CancelScope(shield=True) if service.is_trio else nullcontext():
+                await service.with_tasks(partial(service.take, timeout=60), partial(service.take, timeout=60))
+
+    service.put(b"a", b"b")
+    service.start(function, grace=None)
+    service.request()
+    service.assert_ends("cancelled")
+    assert service.drain() == {}
+
+
+def test_a_function_that_stops_its_own_election_keeps_its_result(service):
+    async def function(grant):
+        service.recipe.stop()
+        return "result"
+
+    service.launch(function)
+    service.wait(lambda: service.results)
+    assert service.results == ["result"]
+
+
+def test_a_period_that_was_passed_also_stops_the_queue_of_a_nested_run(service, scene):
+    inner = service.build(service.api.Election, service.zk, f"{scene.root}/inner")
+
+    async def work(item):
+        service.events.append(item.data)
+        await service.sleep(1)
+
+    service.put(b"a", b"b")
+    service.start(lambda _: inner.run(lambda _: service.queue.run(work)))
+    service.wait(lambda: service.events)
+    service.request()
+    service.advance(1.5)
+    service.assert_ends("returned")
+    assert service.drain() == {"b": 1}
 
 
 def test_a_period_can_be_unlimited(service):

@@ -90,14 +90,16 @@ def _current_task() -> asyncio.Task[Any]:
 async def wait_until_done(
     future: CallFuture[Any], cancel: Callable[[], object], was_withdrawn: Callable[[], bool] = lambda: False
 ) -> None:
-    """Wait until `future` is done.
+    """Wait until `future` is done. This always yields to the event loop, so that a result does not overtake
+    a cancellation that the trio thread has sent earlier.
 
     If this task is cancelled, call `cancel`, keep waiting, and raise the cancellation afterwards. A
     cancellation is ignored if `was_withdrawn` returns true.
     """
     mailbox = _current_mailbox()
     cancelled = None
-    while not future.done():
+    is_done = False
+    while not is_done:
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         future.add_done_callback(_waker(mailbox, waiter))
         mailbox.retain(waiter)
@@ -112,6 +114,7 @@ async def wait_until_done(
             raise
         finally:
             mailbox.discard(waiter)
+        is_done = future.done()
     if cancelled is not None:
         raise cancelled
 

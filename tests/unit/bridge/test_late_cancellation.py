@@ -8,7 +8,9 @@ import contextlib
 import pytest
 
 from coord import aio, blocking
-from coord.bridge.calls import TaskCall
+from coord.bridge.asyncio_calls import mailbox_of
+from coord.bridge.asyncio_side import wait_until_done
+from coord.bridge.calls import CallFuture, TaskCall
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 CANCELLED = object()
@@ -48,6 +50,19 @@ async def cancel_too_late(portal, call, has_ended=None):
     with contextlib.suppress(asyncio.CancelledError):
         return await task  # the trio thread was so fast that the task never waited
     return CANCELLED
+
+
+def test_a_result_does_not_overtake_a_cancellation_that_the_trio_thread_has_sent():
+    """A stopped function could otherwise begin another item, if each call ends before it is awaited."""
+
+    async def function():
+        result = CallFuture()
+        mailbox_of(asyncio.get_running_loop()).put(asyncio.current_task().cancel)
+        result.set_result(None)
+        with pytest.raises(asyncio.CancelledError):
+            await wait_until_done(result, lambda: None)
+
+    asyncio.run(function())
 
 
 def run(world, scenario):

@@ -21,7 +21,7 @@ Differences, because a thread cannot be cancelled:
 - A *grant* is the handle of a held lock or leadership. If it is lost, its `with` body keeps running.
   `grant.lost` is then true, and `grant.ensure()` raises `LockLost`. Leaving the `with` statement also raises
   it, unless the body has raised an exception itself.
-- `if lock.acquire(timeout=5):` and `lock.release()` work as in `threading`; `with` is safer.
+- `lock.acquire()` and `lock.release()` work as in `threading`, except that a timeout raises; `with` is safer.
 - Every blocking call takes a `timeout` in seconds, where -1 means no limit. `fail_after` and `move_on_after`
   set a deadline for all calls of the thread in a block. Ctrl-C cancels a blocking call, and waits until the
   call has released what it had acquired. A second Ctrl-C ends that wait, too.

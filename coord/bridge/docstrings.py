@@ -115,16 +115,10 @@ _CALLBACKS_IN_THREADS: Final = {
 }
 
 _RESULTS_IN_THREADS: Final = {
-    "bounds the acquisition, not the block, and raises `TooSlowError`. If `wait` is false, this raises "
-    "`WouldBlock` if the lock is not free, and `ConnectionLost`": (
-        "bounds the acquisition, not the block. If it expires, or if `wait` is false and the lock is not "
-        "free, the result is falsy. If `wait` is false, this raises `ConnectionLost`"
+    "this raises `WouldBlock` if the lock is not free, and `ConnectionLost`": (
+        "the result is falsy if the lock is not free, and this raises `ConnectionLost`"
     ),
-    "not the term, and raises `TooSlowError`. If `wait` is false and there is a leader, this raises "
-    "`WouldBlock`.": (
-        "not the term. If it expires, or if `wait` is false and there is a leader, the result is falsy."
-    ),
-    "but not leaving, and raises `TooSlowError`.": "but not leaving. If it expires, the result is falsy.",
+    "there is a leader, this raises `WouldBlock`.": "there is a leader, the result is falsy.",
     "this raises `WouldBlock` if one of the locks": "the result is falsy if one of the locks",
 }
 

@@ -48,9 +48,8 @@ def acquire_with_timeout(theirs: Any, ours: Lock, zk: Client) -> None:
     with rivals(theirs, ours, zk) as (their_rival, our_rival):
         with pytest.raises(LockTimeout):
             their_rival.acquire(timeout=SHORT_SECONDS)
-        assert not our_rival.acquire(timeout=SHORT_SECONDS)
-        with pytest.raises(TooSlowError), our_rival.acquire(timeout=SHORT_SECONDS):
-            pass
+        with pytest.raises(TooSlowError):
+            our_rival.acquire(timeout=SHORT_SECONDS)
 
 
 def outlive_the_holder(theirs: Any, ours: Lock, zk: Client) -> None:
@@ -98,7 +97,8 @@ def cancel(theirs: Any, ours: Lock, zk: Client) -> None:
         wait_until(lambda: len(theirs.contenders()) == 2)
         their_rival.cancel()
         assert isinstance(waiting.exception(WAIT_SECONDS), CancelledError)
-        assert not our_rival.acquire(timeout=SHORT_SECONDS)
+        with pytest.raises(TooSlowError):
+            our_rival.acquire(timeout=SHORT_SECONDS)
         wait_until(lambda: len(theirs.contenders()) == len(ours.contenders()) == 1)
 
 
@@ -138,10 +138,7 @@ STEPS: Final[dict[tuple[str, str], Callable[[Any, Lock, Client], None]]] = {
         "`lock.acquire(blocking=False)` returns `False`",
         "the same call returns a falsy value",
     ): acquire_without_blocking,
-    (
-        "`lock.acquire(timeout=10)` raises `LockTimeout`",
-        "returns a falsy value; `with lock.acquire(timeout=10):` raises `TooSlowError`",
-    ): acquire_with_timeout,
+    ("`lock.acquire(timeout=10)` raises `LockTimeout`", "raises `TooSlowError`"): acquire_with_timeout,
     ("`lock.acquire(ephemeral=False)`", "`Lease`, a lock that outlives its holder"): outlive_the_holder,
     (
         "`lock.release()` works in any thread",

@@ -144,13 +144,15 @@ def test_a_call_with_a_limit_is_not_refused(world, zk):
         clock = threading.Thread(target=world.pass_time_until, args=[has_returned.is_set])
         clock.start()
         try:
-            return bool(lock.acquire(wait=False)), bool(lock.acquire(timeout=0.2))
+            with pytest.raises(blocking.TooSlowError):
+                lock.acquire(timeout=0.2)
+            return bool(lock.acquire(wait=False))
         finally:
             has_returned.set()
             clock.join()
 
     has_returned = threading.Event()
-    assert beside_holder(world, BLOCKS["Lock"], action) == (False, False)
+    assert beside_holder(world, BLOCKS["Lock"], action) is False
 
 
 def test_a_call_may_follow_a_release(world, zk):

@@ -75,12 +75,13 @@ def test_the_api_for_asyncio_does_not_speak_of_trio() -> None:
 
 
 @pytest.mark.slow
-def test_a_method_that_returns_a_falsy_value_does_not_say_that_it_raises() -> None:
+def test_only_a_method_with_wait_says_that_it_returns_a_falsy_value() -> None:
     in_threads = texts(blocking)
-    names = [name for name, value in documented(recipes) if is_grant_method(value)]
+    methods = {name: value for name, value in documented(recipes) if is_grant_method(value)}
+    names = [name for name, method in methods.items() if "wait" in inspect.signature(method).parameters]
     assert "Lock.acquire" in names
-    assert [name for name in names if "falsy" not in in_threads[name]] == []
-    raising = re.compile(r"(?<!entering it )raises `(TooSlowError|WouldBlock)`")
+    assert [name for name in methods if "falsy" in in_threads[name]] == names
+    raising = re.compile(r"(?<!entering it )raises `WouldBlock`")
     assert [name for name in names if raising.search(in_threads[name])] == []
 
 

@@ -99,31 +99,98 @@ def test_several_locks_are_held_and_released_together(world: World, zk: Client) 
     assert heard.empty()
 
 
-def test_if_nothing_is_acquired_the_result_is_false(world: World, zk: Client, in_thread: InThread) -> None:
+@pytest.mark.parametrize(
+    ("default", "options", "error"),
+    [
+        (None, {}, trio.WouldBlock),
+        (0, {}, trio.WouldBlock),
+        (5, {}, trio.WouldBlock),
+        (None, {"timeout": 5}, trio.WouldBlock),
+        (None, {"timeout": 0}, blocking.TooSlowError),
+    ],
+)
+def test_a_call_that_must_not_wait_returns_a_falsy_value(zk, default, options, error):
+    lock = Lock(zk, "/a", timeout=default)
     with Lock(zk, "/a"):
-
-        def wait() -> None:
-            lock = Lock(zk, "/a")
-            tries: dict[type[Exception], Grant] = {
-                trio.WouldBlock: lock.acquire(wait=False),
-                trio.TooSlowError: lock.acquire(timeout=0),
-                TimeoutError: lock.acquire(timeout=5),
-            }
-            with pytest.raises(trio.TooSlowError, match="/a is not free"):
-                tries[trio.TooSlowError].ensure()
-            with pytest.raises(TimeoutError, match="/a was not granted within 5 s: held by session 0x"):
-                tries[TimeoutError].ensure()
-            for error, nothing in tries.items():
-                assert not nothing
-                for use in (nothing.__enter__, lambda nothing=nothing: nothing.token):
-                    with pytest.raises(error):
-                        use()
-            with pytest.raises(RuntimeError, match="this thread does not hold it"):
-                lock.release()
-
-        thread = in_thread(wait)
-        world.pass_time_until(lambda: not thread.is_alive())
+        for keyword in ("wait", "blocking"):
+            nothing = lock.acquire(**options, **{keyword: False})
+            assert not nothing
+            for use in (nothing.__enter__, lambda nothing=nothing: nothing.token):
+                with pytest.raises(error, match="/a is not free"):
+                    use()
+        with pytest.raises(RuntimeError, match="this thread does not hold it"):
+            lock.release()
     assert zk.children("/a") == []
+
+
+def error_of(world: World, call: Callable[[], object]) -> BaseException | None:
+    """Advance the time until `call` has ended in another thread, and return its exception."""
+    with ThreadPoolExecutor(1) as pool:
+        future = pool.submit(call)
+        world.pass_time_until(future.done)
+        return future.exception()
+
+
+WAITING: dict[str, Callable[[Client], Callable[..., object]]] = {
+    "lock": lambda zk: Lock(zk, "/a").acquire,
+    "reader": lambda zk: blocking.ReadWriteLock(zk, "/a").read.acquire,
+    "writer": lambda zk: blocking.ReadWriteLock(zk, "/a").write.acquire,
+    "several": lambda zk: blocking.MultiLock(Lock(zk, "/a"), Lock(zk, "/0")).acquire,
+    "contender queue": lambda zk: blocking.ContenderQueue(zk, "/a").acquire,
+    "semaphore": lambda zk: blocking.Semaphore(zk, "/permits", 1).acquire,
+    "election": lambda zk: blocking.Election(zk, "/a").lead,
+    "double barrier": lambda zk: blocking.DoubleBarrier(zk, "/b", 2).enter,
+    "cyclic barrier": lambda zk: blocking.CyclicBarrier(zk, "/b", 2).enter,
+}
+
+
+@pytest.mark.parametrize("timeout", [0, 0.2])
+@pytest.mark.parametrize("name", WAITING)
+def test_a_timeout_raises(world, zk, name, timeout):
+    with Lock(zk, "/a"), blocking.Semaphore(zk, "/permits", 1):
+        held = set(zk.ephemerals())
+        error = error_of(world, partial(WAITING[name](zk), timeout=timeout))
+        assert isinstance(error, blocking.TooSlowError)
+        assert set(zk.ephemerals()) == held
+
+
+@pytest.mark.parametrize(
+    ("default", "args", "error", "message"),
+    [
+        (0, (), trio.WouldBlock, "/a is not free"),
+        (0.2, (), blocking.TooSlowError, "/a was not granted within 0.2 s: held by session 0x"),
+        (None, (True, 0), blocking.TooSlowError, "/a is not free"),
+        (None, (True, 0.2), blocking.TooSlowError, "/a was not granted within 0.2 s: held by session 0x"),
+    ],
+)
+def test_a_default_or_positional_timeout_raises(world, zk, default, args, error, message):
+    with Lock(zk, "/a"):
+        raised = error_of(world, partial(Lock(zk, "/a", timeout=default).acquire, *args))
+    assert isinstance(raised, error)
+    assert message in str(raised)
+
+
+def test_a_timeout_in_an_outage_raises_even_if_the_call_must_not_wait(world, zk):
+    world.portal.call(world.server.kill)
+    error = error_of(world, partial(Lock(zk, "/a").acquire, wait=False, timeout=0.2))
+    assert isinstance(error, blocking.TooSlowError)
+
+
+def test_a_condition_does_not_continue_without_its_lock(world, zk):
+    condition = threading.Condition(Lock(zk, "/a", timeout=0))
+
+    def take_over() -> Grant:
+        grant = Lock(zk, "/a").acquire()
+        condition.notify()
+        return grant
+
+    assert condition.acquire()
+    assert not condition.wait(0)
+    with ThreadPoolExecutor(1) as pool:
+        rival = pool.submit(take_over)
+        with pytest.raises(trio.WouldBlock):
+            condition.wait(WAIT_SECONDS)
+        rival.result(WAIT_SECONDS).release()
 
 
 def test_a_timeout_of_zero_acquires_a_free_lock(world: World, zk: Client) -> None:

@@ -46,7 +46,7 @@ NOT_PICKLABLE = ("Lease", "MultiLease", "Partitioner", "Timetable")
 """These recipes refuse to be pickled, even with a `LazyClient`."""
 
 RAISE_IN_THREADS = ("Once", "Queue", "RateLimiter")
-"""In threads, these recipes raise if an attempt fails. The others return a falsy value."""
+"""In threads, these recipes raise if ``wait=False`` finds them busy. The others return a falsy value."""
 
 
 @dataclass(frozen=True)

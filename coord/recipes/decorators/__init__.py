@@ -3,6 +3,8 @@
 A format string accepts only values whose text is the same in every process, so that all compute one path.
 Equal values have the same text, because an instance of a subclass is formatted as its plain value.
 
+A block may lock a key with or without `znode_name`, so a call takes both paths if they differ (`lock_pair`).
+
 `call_binding` finds the parameters that the arguments of a call belong to, with the help of `wrapper_source`.
 """
 
@@ -18,7 +20,7 @@ from contextvars import copy_context
 from datetime import date, datetime
 from functools import partial
 from string import Formatter
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, Final, ParamSpec, TypeVar, cast
 from uuid import UUID
 
 import trio
@@ -27,18 +29,23 @@ from coord import Client
 from coord.internal.callbacks import check_synchronous, signature_of
 from coord.internal.safe_logger import SafeLogger
 from coord.internal.znode_names import znode_name
+from coord.limits import PATH_BYTES_MAX
 from coord.recipes.base.names import checked_path
 from coord.recipes.decorators.call_binding import ADVICE, CallBinder
+from coord.recipes.decorators.lock_pair import LockPair
 from coord.recipes.lock import Lock
 from coord.recipes.semaphore.declared_limit import DeclaredLimit
 from coord.recipes.semaphore.layout import whole_number
 from coord.recipes.semaphore.semaphore import Semaphore
+from coord.wire.paths import is_valid_name
 
 F = TypeVar("F", bound=Callable[..., Any])
 P = ParamSpec("P")
 T = TypeVar("T")
 
 logger = SafeLogger("recipes")
+
+_PLAIN_PATH_BYTES_MAX: Final = PATH_BYTES_MAX - 1024  # leaves room for a chroot and a contender's name
 
 
 def with_lock(zk: Client, path: str | Callable[..., str], **options: Any) -> Callable[[F], F]:
@@ -48,6 +55,9 @@ def with_lock(zk: Client, path: str | Callable[..., str], **options: Any) -> Cal
     must be a `str`, `int`, `UUID` or `date`, and is encoded with `znode_name`. Alternatively, `path` is a
     function that takes the same arguments and returns the path, which is not encoded. `options` are those of
     `Lock` and of `Lock.acquire`, such as `timeout`. A call raises the same errors as a block does.
+
+    If the encoding changes the path, the call also holds the lock at the plain path, which an f-string gives.
+    It does not with ``reentrant=True``, or if a value contains ``%`` or is not a valid znode name.
     """
     return _decorator(Lock, "with_lock", zk, path, options)
 
@@ -75,7 +85,7 @@ def with_semaphore(
     """Like `with_lock`, but each call holds a permit of the `Semaphore` at `path`, which has `limit`.
 
     Like a `Semaphore`, the function compares `limit` with the stored one, and follows any `set_limit` that
-    comes after its first call.
+    comes after its first call. A call uses only the encoded path.
     """
     if limit is not None:
         limit = DeclaredLimit(whole_number(limit, "limit", str(path)))
@@ -87,6 +97,9 @@ def _decorator(
 ) -> Callable[[Any], Any]:
     if not hasattr(type(zk), "session"):
         raise TypeError(f"{api} requires a client as its first argument, got {zk!r}")
+    # A reentrant call can begin inside a block that holds one of two paths, and would then take them out of
+    # order. A semaphore would store its limit twice.
+    adds_plain_path = recipe is Lock and not options.get("reentrant")
     modules = (cls.__module__ for cls in type(zk).__mro__)
     if module := next((name for name in modules if name in ("coord.aio", "coord.blocking")), None):
         recipe = getattr(sys.modules[module], recipe.__name__)
@@ -96,21 +109,27 @@ def _decorator(
     construct = functools.partial(recipe, zk, **{k: v for k, v in options.items() if k not in for_acquire})
     construct("/path")  # invalid options raise at import time
 
+    def acquire(paths: list[str]) -> Any:
+        if len(paths) == 1:
+            return construct(paths[0]).acquire(**acquire_options)
+        pair = sys.modules[module].wrap_recipe(LockPair) if module else LockPair
+        return pair(*map(construct, paths)).acquire(**acquire_options)
+
     def decorate(fn: F) -> F:
         _check_function(fn, api, for_threads=module == "coord.blocking")
         _check_path(path, signature_of(fn), api)
-        path_of = _resolver(fn, path)
+        paths_of = _resolver(fn, path, adds_plain_path=adds_plain_path)
 
         def guarded(*args: Any, **kwargs: Any) -> Any:
-            call = _GuardedCall(fn, path_of(args, kwargs), may_skip=skips)
-            with call, construct(call.path).acquire(**acquire_options):
+            call = _GuardedCall(fn, paths_of(args, kwargs), may_skip=skips)
+            with call, acquire(call.paths):
                 call.may_skip = False
                 return _checked_result(fn(*args, **kwargs), api)
 
         async def guarded_async(*args: Any, **kwargs: Any) -> Any:
-            call = _GuardedCall(fn, path_of(args, kwargs), may_skip=skips)
+            call = _GuardedCall(fn, paths_of(args, kwargs), may_skip=skips)
             with call:
-                async with construct(call.path).acquire(**acquire_options):
+                async with acquire(call.paths):
                     call.may_skip = False
                     return _checked_result(await fn(*args, **kwargs), api)
 
@@ -122,9 +141,9 @@ def _decorator(
 class _GuardedCall:
     """Surrounds one call of `fn`. While `may_skip` is true, it logs and suppresses `WouldBlock`."""
 
-    def __init__(self, fn: Callable[..., Any], path: str, *, may_skip: bool) -> None:
+    def __init__(self, fn: Callable[..., Any], paths: list[str], *, may_skip: bool) -> None:
         self._fn = fn
-        self.path = path
+        self.paths = paths
         self.may_skip = may_skip
 
     def __enter__(self) -> None:
@@ -134,29 +153,41 @@ class _GuardedCall:
         is_skipped = self.may_skip and isinstance(error, trio.WouldBlock)
         if is_skipped:
             name = getattr(self._fn, "__qualname__", type(self._fn).__name__)
-            logger.info("skipped a call of %s, because the lock %s is busy", name, self.path)
+            logger.info("skipped a call of %s, because the lock %s is busy", name, " or ".join(self.paths))
         return is_skipped
 
 
-def _resolver(fn: Callable[..., Any], path: Any) -> Callable[[Any, Any], Any]:
-    """Return a function that turns a caller's arguments into the path."""
+def _resolver(fn: Callable[..., Any], path: Any, *, adds_plain_path: bool) -> Callable[[Any, Any], list[str]]:
+    """Return a function that turns a caller's arguments into the one or two paths that the call takes."""
     if isinstance(path, str) and "{" not in path and "}" not in path:  # it needs no arguments
-        return lambda args, kwargs: path
+        return lambda args, kwargs: [path]
     signature = signature_of(fn)
     names = _names_for_function(path, signature) if callable(path) else _names_in(path)
     binder = CallBinder(fn, signature.parameters if callable(path) else _names_in(path))
 
-    def resolve(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    def resolve(args: tuple[Any, ...], kwargs: dict[str, Any]) -> list[str]:
         bound = binder.bind(args, kwargs)
         if names is None:
-            return copy_context().run(path, *bound.args, **bound.kwargs)
+            return [copy_context().run(path, *bound.args, **bound.kwargs)]
         if missing := [name for name in names if name not in bound.arguments]:
             raise TypeError(f"the path needs the argument {missing[0]!r}, which is missing: {ADVICE}")
         if callable(path):
-            return copy_context().run(partial(path, **bound.arguments))
-        return _PathFormatter().vformat(path, (), bound.arguments)
+            return [copy_context().run(partial(path, **bound.arguments))]
+        encoded = _PathFormatter().vformat(path, (), bound.arguments)
+        plain = _plain_path(path, bound.arguments) if adds_plain_path else None
+        return [encoded] if plain is None or plain == encoded else [encoded, plain]
 
     return resolve
+
+
+def _plain_path(path: str, arguments: Mapping[str, Any]) -> str | None:
+    """Format `path` without encoding its values. Returns None if a call must not lock the result."""
+    formatter = _PlainFormatter()
+    plain = formatter.vformat(path, (), arguments)
+    # A value with "%" can be the encoding of another value, whose lock it must not share.
+    if any("%" in text or not is_valid_name(text) for text in formatter.texts):
+        return None
+    return plain if len(plain.encode()) <= _PLAIN_PATH_BYTES_MAX else None
 
 
 def _names_in(path: str) -> list[str]:
@@ -229,6 +260,18 @@ class _PathFormatter(Formatter):
 
     def format_field(self, value: Any, format_spec: str) -> str:
         return znode_name(_formatted(value, format_spec))
+
+
+class _PlainFormatter(_PathFormatter):
+    """Inserts the values without encoding them, and records their `texts`."""
+
+    def __init__(self) -> None:
+        self.texts: list[str] = []
+
+    def format_field(self, value: Any, format_spec: str) -> str:
+        text = _formatted(value, format_spec)
+        self.texts.append(text)
+        return text
 
 
 def _formatted(value: str | int | UUID | date, format_spec: str) -> str:

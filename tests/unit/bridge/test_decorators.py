@@ -75,11 +75,12 @@ EQUAL_VALUES = [
 def test_equal_arguments_take_the_same_lock(zk, plain, others, spec):
     for field in ["{value}", "{value!s}", "{value!r}", "{value!a}", f"{{value:{spec}}}"]:
         work = blocking.with_lock(zk, f"/a/{field}")(lambda value: (value, held(zk)))
-        expected = [f"/a/{recipes.znode_name(field.format(value=plain))}"]
+        text = field.format(value=plain)
+        expected = sorted({f"/a/{text}", f"/a/{recipes.znode_name(text)}"})
         for value in [plain, *others]:
             received, paths = work(value)
             assert received is value
-            assert paths == expected
+            assert sorted(paths) == expected
 
 
 def test_a_subclass_keeps_its_attributes_and_its_own_format_specs(zk):

@@ -425,8 +425,9 @@ async def test_writes_are_part_of_the_consumption(zk: Client, layout: Layout) ->
         with pytest.raises(coord.NoNode):
             async with item.consume() as writes:
                 writes.set("/missing", b"")
-        await item.verify()
-    assert item.consumed  # the failed write has not ended the block
+        await item.verify()  # the failed write has not ended the block
+        await item.consume().commit()
+    assert item.consumed
     assert await queue.size() == 0
     assert await zk.children(LOCKS if layout == CURATOR else TAKEN) == []
 

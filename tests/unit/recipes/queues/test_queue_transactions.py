@@ -38,6 +38,8 @@ async def of_a_consumption(zk, use):
     await Queue(zk, "/source").put(b"")
     async with Queue(zk, "/source").take() as item:
         await use(item.consume())
+        if not item.consumed:
+            await item.consume().commit()
 
 
 async def of_a_run(zk, use):

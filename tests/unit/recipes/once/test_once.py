@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import pytest
 import trio
@@ -123,6 +124,30 @@ async def test_the_block_of_a_worker_without_work_delays_nobody(hosts: str, zk: 
         assert grant is None
         async with Once(other, PATH).turn("tuesday", wait=False) as theirs:
             assert theirs
+
+
+@pytest.mark.parametrize("parallel", [False, True])
+@pytest.mark.parametrize("options", [{}, {"timeout": 0}, {"timeout": 20}, {"wait": False}], ids=str)
+async def test_a_completed_turn_does_not_wait_for_another_turn(
+    hosts: str, zk: Client, options: dict[str, Any], *, parallel: bool
+) -> None:
+    async with Once(zk, PATH).turn("monday"):
+        pass
+    async with Once(zk, PATH).turn("tuesday"), coord.connect(hosts, timeout=30) as other:
+        with trio.fail_after(30):
+            async with Once(other, PATH, parallel=parallel).turn("monday", **options) as grant:
+                assert grant is None
+
+
+@pytest.mark.parametrize("op", [Op.SYNC, Op.GET_DATA])
+async def test_a_completed_turn_is_recognized_despite_a_lost_reply(hosts: str, zk: Client, op: Op) -> None:
+    async with Once(zk, PATH).turn("monday"):
+        pass
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as client:
+        proxy.swallow_reply(op)
+        async with Once(zk, PATH).turn("tuesday"), Once(client, PATH).turn("monday", wait=False) as grant:
+            assert grant is None
+        assert proxy.lost.is_set()
 
 
 async def test_a_function_runs_once_for_each_turn(zk: Client) -> None:

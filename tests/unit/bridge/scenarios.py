@@ -591,6 +591,58 @@ async def topic_operations(c: Any, zk: Any) -> None:
         assert len((await topics.describe(["payments"])).partitions) == 2
 
 
+async def failed_consumption(c: Any, zk: Any) -> None:
+    async def work(item: Any) -> None:
+        tries.append(item.tries)
+        try:
+            async with item.consume() as writes:
+                if item.tries % 2:
+                    raise ValueError
+                writes.create("/items")
+        except ValueError:
+            pass
+        except c.NodeExists:
+            if item.tries == 4:
+                await item.consume().commit()
+                items.stop()
+
+    tries: list[int] = []
+    items = c.Queue(zk, "/items", longest_delay=0)
+    await items.put(b"1")
+    for _ in range(2):
+        try:
+            async with items.take(wait=False) as item:
+                await work(item)
+        except RuntimeError as error:
+            assert "transaction was not committed" in str(error)
+    await items.run(work)
+    assert (tries, await items.size()) == ([1, 2, 3, 4], 0)
+
+
+async def completed_turn(c: Any, zk: Any) -> None:
+    async def migrate(grant: Any) -> str:
+        return "migrated"
+
+    once = c.Once(zk, "/migrations")
+    assert await once.run(migrate, "v1") == "migrated"
+    async with once.turn("v2"), c.connect(zk.hosts) as other:
+        async with c.Once(other, "/migrations").turn("v1", wait=False) as grant:
+            assert grant is None
+        assert await c.Once(other, "/migrations").run(migrate, "v1") is None
+
+
+async def invalid_config(c: Any, zk: Any) -> None:
+    await zk.ensure_path("/config")
+    async with c.watch_config(zk, "/config", default=1) as live:
+        assert live.value == 1
+    await zk.set("/config", b"{")
+    try:
+        async with c.watch_config(zk, "/config", default=1):
+            raise AssertionError
+    except ValueError as error:
+        assert type(error).__name__ == "JSONDecodeError"
+
+
 SCENARIOS: dict[str, Scenario] = {
     name: one
     for name, one in list(globals().items())

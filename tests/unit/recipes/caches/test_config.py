@@ -143,10 +143,33 @@ async def test_starting_with_an_invalid_value(zk: Client) -> None:
     with pytest.raises(json.JSONDecodeError):
         async with watch_config(zk, PATH):
             pytest.fail("entered")
-    config: LiveConfig[dict[str, bool]]
+    with pytest.raises(json.JSONDecodeError):
+        async with watch_config(zk, PATH, default={"on": False}):
+            pytest.fail("entered")
+
+
+async def test_starting_with_an_empty_znode(zk: Client) -> None:
+    await zk.ensure_path(PATH)
+    with pytest.raises(json.JSONDecodeError):
+        async with watch_config(zk, PATH):
+            pytest.fail("entered")
     async with watch_config(zk, PATH, default={"on": False}) as config:
         assert config.value == {"on": False}
-        assert isinstance(config.error, json.JSONDecodeError)
+    async with watch_config(zk, PATH, bytes.split, default=[b"guest"]) as users:
+        assert users.value == []  # empty data is valid for this parser
+
+
+@pytest.mark.parametrize("parse", [json.loads, int])
+async def test_the_log_does_not_quote_invalid_data(
+    zk: Client, caplog: pytest.LogCaptureFixture, parse: Callable[[bytes], int]
+) -> None:
+    await zk.create(PATH, b"1", make_parents=True)
+    async with watch_config(zk, PATH, parse) as config:
+        await zk.set(PATH, '{"password": "hunter2", "city": "Köln"}'.encode("latin-1"))
+        error = await until_error(config)
+    assert "hunter2" in repr(error)
+    assert type(error).__name__ in caplog.text
+    assert "hunter2" not in caplog.text
 
 
 async def test_entering_waits_for_a_missing_znode(zk: Client) -> None:
@@ -252,10 +275,10 @@ async def test_cancelled_at_any_step_it_leaves_no_watch(autojump_clock: MockCloc
 async def test_the_warning_says_whether_the_default_is_in_use(
     zk: Client, caplog: pytest.LogCaptureFixture
 ) -> None:
-    await zk.create(PATH, b"one", make_parents=True)
     async with watch_config(zk, PATH, int, default=0) as config:
+        await zk.create(PATH, b"one", make_parents=True)
+        assert isinstance(await until_error(config), ValueError)
         assert config.value == 0
-        assert isinstance(config.error, ValueError)
         assert "/config/app could not be parsed; using the default" in caplog.text
         assert "last valid value" not in caplog.text
         await zk.set(PATH, b"2")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import AsyncExitStack
+
 import trio
 
 from coord import NoNode
@@ -15,8 +17,12 @@ async def test_in_the_end_it_has_the_latest_valid_value(world: World, steps: lis
     good: set[int] = {0}
 
     async def follow(number: int) -> None:
-        async with watch_config(world.members[0].zk, "/c", int, default=0) as config:
-            configs[0] = config
+        async with AsyncExitStack() as stack:
+            try:
+                block = watch_config(world.members[0].zk, "/c", int, default=0)
+                configs[0] = await stack.enter_async_context(block)
+            except ValueError:
+                return  # the data is invalid, so the next step starts the program again
             await trio.sleep_forever()
 
     async def write(data: bytes | None) -> None:

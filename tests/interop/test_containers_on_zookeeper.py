@@ -53,7 +53,10 @@ async def test_a_cancellation_a_refusal_or_a_lost_reply_leaves_no_container(host
         paths.append(f"/{len(paths)}")
         return paths[-1]
 
-    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
+    async with (
+        open_proxy(hosts) as proxy,
+        coord.connect(proxy.hosts, timeout=30, default_acl=coord.OPEN_ACL) as zk,
+    ):
         await zk.ensure_chroot()
         assert await cancel_everywhere(lambda: use(block, zk, new_path()), zk.janitor.idle, stride=5) > 10
         with pytest.raises(NoAuth):

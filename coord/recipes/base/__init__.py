@@ -32,7 +32,7 @@ Znodes and their data:
 
 - `kept_node` has `KeptNode`, an ephemeral znode that is recreated whenever it disappears.
 - `restore_failure` ends the waits for a `KeptNode` that cannot recreate its znode.
-- `container_parent` creates a recipe's parent znode, and `open_path` warns if its ACL is open.
+- `container_parent` creates a recipe's parent znode, and `own_path` chooses the ACL of a recipe's own path.
 - `names` validates paths and names, and `json_data` reads and writes JSON.
 - `participants` reads the members of a double barrier, also for `coord.tools`.
 - `watch_check` finds the events that a server has withheld because of an ACL.

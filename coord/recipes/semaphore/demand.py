@@ -87,9 +87,10 @@ class DemandQueue(WaitQueue):
         is_bounded: bool,
         strict: bool,
         acl: Sequence[ACL] | None,
+        enclosing_recipe: str,
     ) -> None:
         """Create it in the task that will wait. `is_bounded` says whether the call has its own limit."""
-        super().__init__(zk, path, layout, strict=strict, acl=acl)
+        super().__init__(zk, path, layout, strict=strict, acl=acl, enclosing_recipe=enclosing_recipe)
         self._request = request
         self._read_limit = read_limit
         self._is_unbounded = bool(request.enclosing) and request.is_known_to_wait_forever(is_bounded)

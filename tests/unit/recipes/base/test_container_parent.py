@@ -71,10 +71,13 @@ async def test_a_client_that_is_killed_before_any_of_its_requests(block):
 @pytest.mark.sampled
 @every_recipe
 async def test_a_child_that_the_acl_refuses(block):
-    async with open_world(0) as world:
-        await world.zk.create("/keys")
+    async with (
+        open_world(0) as world,
+        coord.connect(world.server.connect_string, default_acl=coord.OPEN_ACL) as zk,
+    ):
+        await zk.create("/keys")
         with pytest.raises(NoAuth):
-            await use(block, world.zk, "/keys/key", acl=NO_CHILDREN)
+            await use(block, zk, "/keys/key", acl=NO_CHILDREN)
         await assert_nothing_is_left(world.server)
 
 

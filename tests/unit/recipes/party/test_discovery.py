@@ -113,6 +113,7 @@ async def test_an_id_belongs_to_one_live_instance(autojump_clock: MockClock) -> 
 
 async def test_with_an_acl_others_cannot_change_the_service(hosts: str) -> None:
     async with coord.connect(hosts, auth=[("digest", "me:secret")]) as zk, coord.connect(hosts) as other:
+        await other.create("/services")
         acl = [coord.ACL(coord.Perms.ALL, coord.Id("auth", ""))]
         async with Discovery(zk, "/services", acl=acl).register(WEB):
             with pytest.raises(coord.NoAuth):

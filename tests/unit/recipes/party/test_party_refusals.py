@@ -59,6 +59,7 @@ async def test_each_period_of_refusals_is_logged_once(clients, caplog, cause):
 async def test_a_member_keeps_a_znode_that_it_may_not_read(clients, caplog):
     _, operator, zk = clients
     unreadable = [coord.ACL(coord.Perms.ADMIN, coord.Id("world", "anyone"))]
+    await operator.ensure_path(PATH)
     async with Party(zk, PATH, acl=unreadable).join() as me:
         czxid = me.czxid
         await assert_absent_for_a_while(me)

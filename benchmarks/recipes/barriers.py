@@ -21,7 +21,7 @@ from benchmarks.harness.sample import Counters
 from benchmarks.harness.servers import add_server_options, chosen_server
 from benchmarks.recipes.brokers import Relay
 from benchmarks.recipes.with_coord import sessions
-from coord.recipes import BarrierBroken, CyclicBarrier, DoubleBarrier
+from coord.recipes import KAZOO, BarrierBroken, CyclicBarrier, DoubleBarrier
 
 SESSION_SECONDS: Final = 200.0
 """Long enough that hardly any heartbeats are counted."""
@@ -63,7 +63,7 @@ class Members:
                     raise ZeroDivisionError
 
         async def pass_round(zk: coord.Client) -> None:
-            async with DoubleBarrier(zk, f"{path}/double", self._count):
+            async with DoubleBarrier(zk, f"{path}/double", self._count, layout=KAZOO):
                 pass
 
         def start(action: Callable[[coord.Client], Awaitable[None]]) -> None:

@@ -22,7 +22,7 @@ import trio
 import coord
 from benchmarks.harness.sample import Counters, Counts, Sample, time_lock, time_new_locks
 from coord import Loss, blocking
-from coord.recipes import DoubleBarrier, Election, Grant, Lock, Queue, Semaphore
+from coord.recipes import KAZOO, DoubleBarrier, Election, Grant, Lock, Queue, Semaphore
 
 POLL_SECONDS = 0.005
 BATCH = 1000
@@ -184,7 +184,7 @@ async def pass_barrier(pool: Sessions, *, members: int) -> Sample:
 
     async def member(number: int) -> None:
         nonlocal inside
-        async with DoubleBarrier(pool.client_for(number), path, members):
+        async with DoubleBarrier(pool.client_for(number), path, members, layout=KAZOO):
             inside += 1
             if inside == members:
                 all_inside.set()

@@ -9,7 +9,7 @@ import trio
 
 import coord
 from coord import Client
-from recipes import Barrier, DoubleBarrier
+from recipes import KAZOO, Barrier, DoubleBarrier
 from tests.support.kazoo_client import kazoo_client
 from tests.support.servers import ServerProcess
 from tests.support.waiting import WAIT_SECONDS, time_limit
@@ -88,7 +88,7 @@ async def test_kazoos_members_and_ours_start_and_finish_together(
 
     async def our_member(zk: Client) -> None:
         for number in range(ROUNDS):
-            async with DoubleBarrier(zk, f"{path}/{number}", count):
+            async with DoubleBarrier(zk, f"{path}/{number}", count, layout=KAZOO):
                 enter(number)
                 await all_in[number].wait()
                 left[number].append("begun")
@@ -129,7 +129,7 @@ async def test_members_may_come_and_go_in_any_order(server: ServerProcess, we_le
                 token = trio.lowlevel.current_trio_token()
                 nursery.start_soon(in_thread, their_member, token)
                 await until_members(zk, path, 1)  # kazoo's came first
-                async with DoubleBarrier(zk, path, 2):
+                async with DoubleBarrier(zk, path, 2, layout=KAZOO):
                     await entered.wait()
                     if not we_leave_first:
                         leave.set()
@@ -158,7 +158,7 @@ async def test_a_newcomer_does_not_block_kazoos_leaving_member(server: ServerPro
             trio.from_thread.run_sync(done.set, trio_token=token)
 
     async def newcomer(zk: Client) -> None:
-        async with DoubleBarrier(zk, path, 2):
+        async with DoubleBarrier(zk, path, 2, layout=KAZOO):
             pass
 
     async with coord.connect(server.hosts, timeout=30) as zk:
@@ -166,7 +166,7 @@ async def test_a_newcomer_does_not_block_kazoos_leaving_member(server: ServerPro
             async with trio.open_nursery() as nursery:
                 token = trio.lowlevel.current_trio_token()
                 nursery.start_soon(in_thread, their_member, token)
-                async with DoubleBarrier(zk, path, 2):
+                async with DoubleBarrier(zk, path, 2, layout=KAZOO):
                     leave.set()
                     async with zk.watch_exists(path + "/ready") as states:
                         async for stat in states:

@@ -9,7 +9,7 @@ import trio
 
 import coord
 from coord import Client
-from recipes import Barrier, DoubleBarrier
+from recipes import CURATOR, Barrier, DoubleBarrier
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator, until_waiting
 from tests.support.waiting import time_limit, until
 
@@ -76,7 +76,7 @@ async def test_nobody_starts_or_continues_before_the_others(zk: Client, curator:
     async def we() -> None:
         nonlocal finishing
         for number in range(rounds):
-            async with DoubleBarrier(zk, PATH, size):
+            async with DoubleBarrier(zk, PATH, size, layout=CURATOR):
                 await begin(number)
                 finishing += 1
             assert finishing == (number + 1) * size
@@ -120,7 +120,7 @@ async def test_a_dead_member_is_not_waited_for(zk: Client, curator: Curator, hos
             nursery.start_soon(they)
             nursery.start_soon(they_die)
             with time_limit("coord passes the barrier"):
-                async with DoubleBarrier(zk, PATH, 3):
+                async with DoubleBarrier(zk, PATH, 3, layout=CURATOR):
                     pass
         await until_waiting(zk, PATH, 0)
 
@@ -137,7 +137,7 @@ async def test_our_death_lets_them_continue(zk: Client, java: CuratorClient, hos
 
         nursery.start_soon(they)
         with pytest.raises(coord.CoordError, match="lost"):
-            async with coord.connect(hosts) as mortal, DoubleBarrier(mortal, PATH, 2):
+            async with coord.connect(hosts) as mortal, DoubleBarrier(mortal, PATH, 2, layout=CURATOR):
                 with trio.move_on_after(0.1) as waiting:
                     await left.wait()
                 assert waiting.cancelled_caught  # they wait for us

@@ -169,7 +169,7 @@ async def pass_barrier(c: Any, visit: Any, spec: ContenderSpec, hold_requested: 
 async def double_barrier(c: Any, visit: Any, spec: ContenderSpec, hold_requested: Event) -> None:
     """The pauses differ widely, so that a member that starts or leaves too early finds the others absent."""
     async with c.connect(spec.hosts, **spec.options) as zk, visit(spec.store, NO_GRANT) as idle:
-        barrier = c.DoubleBarrier(zk, spec.path, GROUP_SIZE, name=spec.who)
+        barrier = c.DoubleBarrier(zk, spec.path, GROUP_SIZE, layout=c.KAZOO, name=spec.who)
         while True:
             await idle.sleep(random.uniform(0.05, 0.5))
             emit_timed("arrives")

@@ -57,8 +57,16 @@ def test_a_mixin_can_make_an_election_a_context_manager() -> None:
 
 
 @in_all_flavors
+def test_a_double_barrier_without_the_layout_of_another_library(api: Any) -> None:
+    with pytest.raises(TypeError, match=r"CyclicBarrier.*layout=KAZOO"):
+        api.DoubleBarrier(unused_client(api), "/a", 2)
+    with pytest.raises(ValueError, match="KAZOO or CURATOR"):
+        api.DoubleBarrier(unused_client(api), "/a", 2, layout=api.CURATOR_LATCH)
+
+
+@in_all_flavors
 def test_leaving_a_double_barrier_as_in_kazoo(api: Any) -> None:
-    barrier = api.DoubleBarrier(unused_client(api), "/a", 1)
+    barrier = api.DoubleBarrier(unused_client(api), "/a", 1, layout=api.KAZOO)
     with pytest.raises(AttributeError, match=r"when its block ends.*release\(\)"):
         barrier.leave()
 
@@ -74,9 +82,9 @@ def test_the_hint_of_a_double_barrier_hides_nothing_of_a_subclass() -> None:
     class WithTypo(recipes.DoubleBarrier):
         size = property(lambda self: self.cuont)
 
-    assert WithMixin(unused_client(recipes), "/a", 1).leave == "leave"
+    assert WithMixin(unused_client(recipes), "/a", 1, layout=recipes.KAZOO).leave == "leave"
     with pytest.raises(AttributeError, match="cuont"):
-        _ = WithTypo(unused_client(recipes), "/a", 1).size
+        _ = WithTypo(unused_client(recipes), "/a", 1, layout=recipes.KAZOO).size
 
 
 @in_all_flavors
@@ -131,7 +139,7 @@ async def drop_blocks(api: Any, zk: Any) -> None:
         "Lock.acquire": api.Lock(zk, "/a").acquire,
         "Election.lead": api.Election(zk, "/b").lead,
         "Queue.take": api.Queue(zk, "/c").take,
-        "DoubleBarrier.enter": api.DoubleBarrier(zk, "/d", 2).enter,
+        "DoubleBarrier.enter": api.DoubleBarrier(zk, "/d", 2, layout=api.KAZOO).enter,
         "CyclicBarrier.enter": api.CyclicBarrier(zk, "/e", 2).enter,
     }.items():
         with pytest.warns(RuntimeWarning, match=rf"{name}\(\) was never entered"):

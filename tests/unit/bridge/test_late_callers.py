@@ -147,7 +147,7 @@ def test_a_thread_nests_permits_up_to_the_limit(zk: Client) -> None:
 
 
 def test_a_thread_does_not_enter_its_double_barrier_twice(zk: Client) -> None:
-    barrier = blocking.DoubleBarrier(zk, "/a", 1)
+    barrier = blocking.DoubleBarrier(zk, "/a", 1, layout=blocking.KAZOO)
     with barrier, pytest.raises(RuntimeError, match="already inside"):
         barrier.enter(timeout=WAIT_SECONDS)
 

@@ -34,7 +34,10 @@ def test_a_plain_with_block_raises_in_trio(world: World) -> None:
         async with coord.connect(world.hosts) as zk:
             await misuse(recipes.Lock(zk, "/a").acquire)
             lock: Any = recipes.Lock(zk, "/a")
-            barriers = (recipes.DoubleBarrier(zk, "/b", 2), recipes.CyclicBarrier(zk, "/c", 2))
+            barriers = (
+                recipes.DoubleBarrier(zk, "/b", 2, layout=recipes.KAZOO),
+                recipes.CyclicBarrier(zk, "/c", 2),
+            )
             for block in (lock, lock.acquire(), *barriers):
                 with (
                     pytest.raises(TypeError, match=r"requires `async with`; .*`coord\.blocking`"),

@@ -5,7 +5,7 @@ from uuid import UUID
 import pytest
 import trio
 
-from recipes import DoubleBarrier, Partitioner
+from recipes import KAZOO, DoubleBarrier, Partitioner
 from tests.support.waiting import time_limit
 
 GUID = "f" * 32
@@ -63,7 +63,7 @@ async def test_a_double_barrier_ignores_the_znode_of_another_recipe(zk, autojump
             assert len(await barrier.participants()) == 2
             await trio.sleep(1)
 
-    barrier = DoubleBarrier(zk, "/job", 2)
+    barrier = DoubleBarrier(zk, "/job", 2, layout=KAZOO)
     await zk.create(f"/job/{name}", ephemeral=True, make_parents=True)
     with pytest.raises(trio.TooSlowError, match="1 arrived"):
         async with barrier.enter(timeout=2):
@@ -87,5 +87,5 @@ async def test_a_double_barrier_ignores_the_znode_of_another_recipe(zk, autojump
 )
 async def test_a_double_barrier_counts_a_member_with_any_name(zk, autojump_clock, name):
     await zk.create(f"/job/{name}", ephemeral=True, make_parents=True)
-    async with DoubleBarrier(zk, "/job", 2).enter(timeout=2):
+    async with DoubleBarrier(zk, "/job", 2, layout=KAZOO).enter(timeout=2):
         await zk.delete(f"/job/{name}")

@@ -13,7 +13,7 @@ import coord
 from coord import Client
 from coord.recipes.queues.claiming import IDLE_QUEUES
 from coord.wire.records import Op
-from recipes import Counter, CyclicBarrier, DoubleBarrier, Lock, Queue, ReadWriteLock, Semaphore
+from recipes import KAZOO, Counter, CyclicBarrier, DoubleBarrier, Lock, Queue, ReadWriteLock, Semaphore
 from tests.support.extent import NIGHTLY
 from tests.support.proxy import Proxy, open_proxy
 from tests.support.waiting import time_limit, until
@@ -275,7 +275,7 @@ async def test_only_the_last_member_opens_a_double_barrier(hosts: str, zk: Clien
     turns = Turns()
 
     async def enter(client: Client) -> None:
-        async with DoubleBarrier(client, PATH, WAITERS):
+        async with DoubleBarrier(client, PATH, WAITERS, layout=KAZOO):
             turns.enter()
             await trio.sleep_forever()
 

@@ -185,7 +185,7 @@ async def pass_double_barrier(zk: Client, rounds: Rounds) -> None:
     async def member(delay: float) -> None:
         await trio.sleep(delay)
         events.append("arrived")
-        async with DoubleBarrier(zk, PATH, count=2):
+        async with DoubleBarrier(zk, PATH, layout=KAZOO, count=2):
             await trio.sleep(delay)
             events.append("worked")
         events.append("left")

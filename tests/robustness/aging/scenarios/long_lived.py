@@ -199,7 +199,7 @@ async def barrier_rounds(site, zk):
     async def take_part(client):
         async with recipes.CyclicBarrier(client, "/cyclic", 2) as member:
             await member.wait()
-        await enter_and_leave(recipes.DoubleBarrier(client, "/double", 2).enter())
+        await enter_and_leave(recipes.DoubleBarrier(client, "/double", 2, layout=recipes.KAZOO).enter())
 
     async def cycle(key):
         async with trio.open_nursery() as nursery:

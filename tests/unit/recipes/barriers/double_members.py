@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from coord import Client
-from recipes import BarrierLost, DoubleBarrier, MemberNameTaken
+from recipes import KAZOO, BarrierLost, DoubleBarrier, MemberNameTaken
 from tests.unit.recipes.contenders import until_children
 
 PATH = "/phases/one"
@@ -32,7 +32,7 @@ class Member:
         self.through = trio.Event()
         self.error: BaseException | None = None
         self.path = ""
-        self._barrier = DoubleBarrier(zk, PATH, count, b"somebody", name=name)
+        self._barrier = DoubleBarrier(zk, PATH, count, b"somebody", layout=KAZOO, name=name)
         self.scope = trio.CancelScope()
         if finish:
             self.finish.set()

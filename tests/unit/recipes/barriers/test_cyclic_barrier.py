@@ -15,7 +15,7 @@ from coord import Client, Loss, Stat
 from coord.recipes.cyclic_barrier import layout
 from coord.recipes.errors import BadRecord
 from coord.wire.records import Op
-from recipes import BarrierBroken, BarrierLost, CyclicBarrier, DoubleBarrier, LayoutConflict
+from recipes import KAZOO, BarrierBroken, BarrierLost, CyclicBarrier, DoubleBarrier, LayoutConflict
 from tests.support.proxy import open_proxy
 from tests.support.waiting import until
 from tests.unit.recipes.barriers.cyclic_workers import PATH, ROOT, Worker, group_of
@@ -365,7 +365,7 @@ async def test_another_count_is_refused_only_while_it_has_members(zk: Client, nu
 
 async def test_a_double_barrier_is_refused_only_while_it_has_members(zk: Client, nursery) -> None:
     await zk.create(PATH + "/settings", make_parents=True)
-    async with DoubleBarrier(zk, PATH, 1):
+    async with DoubleBarrier(zk, PATH, 1, layout=KAZOO):
         assert isinstance(await Worker(zk, nursery, 1).result(), LayoutConflict)
     await group_of(nursery, zk)
 

@@ -12,7 +12,7 @@ import trio
 
 import coord
 from coord import EventType, WatchEvent
-from recipes import BarrierLost, DoubleBarrier
+from recipes import KAZOO, BarrierLost, DoubleBarrier
 from tests.unit.recipes.faults import EXPIRE, FAULTS, Member, Step, World, stateful
 
 PATH = "/phase"
@@ -70,7 +70,7 @@ class Attempts:
         self.in_progress[member.index] = leave
         ahead: set[object] = set()
         try:
-            async with DoubleBarrier(member.zk, PATH, self.count) as place:
+            async with DoubleBarrier(member.zk, PATH, self.count, layout=KAZOO) as place:
                 self.inside[me] = place.path
                 try:
                     await leave.wait()

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from coord.tools.lock_listing import locks
-from recipes import DoubleBarrier, Lock
+from recipes import KAZOO, DoubleBarrier, Lock
 from tests.integration.cli.recorder import Recorder
 from tests.unit.recipes.barriers.double_members import PATH, Member, until_members
 from tests.unit.recipes.faults import open_world
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 async def test_participants_are_listed_in_order_of_arrival() -> None:
     async with open_world(0) as world, trio.open_nursery() as nursery:
-        barrier = DoubleBarrier(world.zk, PATH, 3)
+        barrier = DoubleBarrier(world.zk, PATH, 3, layout=KAZOO)
         assert await barrier.participants() == []
         await world.zk.ensure_path(f"{PATH}/notes")
         names = ["b", None, "a"]
@@ -39,7 +39,7 @@ async def test_a_timeout_names_a_bounded_number_of_participants(timeout: int) ->
         await world.zk.create(f"{PATH}/notes")
         expected = r"14 arrived \(this member 'b'; 'a'; (session [^;]*b'somebody'[^;]*; ){9}3 not shown\)$"
         with trio.fail_after(timeout + 0.5), pytest.raises(trio.TooSlowError, match=expected):
-            async with DoubleBarrier(world.zk, PATH, 64, name="b").enter(timeout=timeout):
+            async with DoubleBarrier(world.zk, PATH, 64, layout=KAZOO, name="b").enter(timeout=timeout):
                 pass
         nursery.cancel_scope.cancel()
 
@@ -82,7 +82,7 @@ async def test_the_earliest_of_simultaneous_timeouts_names_all_participants(is_n
     errors = []
 
     async def work(name: str) -> None:
-        barrier = DoubleBarrier(world.zk, PATH, 8, name, name=name if is_named else None)
+        barrier = DoubleBarrier(world.zk, PATH, 8, name, layout=KAZOO, name=name if is_named else None)
         with pytest.raises(trio.TooSlowError) as caught:
             async with barrier.enter(timeout=5):
                 pass
@@ -94,7 +94,7 @@ async def test_the_earliest_of_simultaneous_timeouts_names_all_participants(is_n
                 nursery.start_soon(work, f"worker-{number}")
         assert "7 arrived" in errors[0]
         assert errors[0].count("worker-") == (7 if is_named else 6)
-        assert await DoubleBarrier(world.zk, PATH, 8).participants() == []
+        assert await DoubleBarrier(world.zk, PATH, 8, layout=KAZOO).participants() == []
 
 
 @pytest.mark.parametrize(

@@ -160,9 +160,11 @@ async def test_simultaneous_attempts_get_all_items_and_all_rate_permits(zk, opti
 
 async def test_simultaneous_attempts_enter_a_double_barrier_that_lacks_one_member(zk):
     async with others() as nursery:
-        nursery.start_soon(enter, DoubleBarrier(zk, PATH, 2))
+        nursery.start_soon(enter, DoubleBarrier(zk, PATH, 2, layout=KAZOO))
         await until_waiting(zk, PATH, 1)
-        assert await count_successes(4, lambda: DoubleBarrier(zk, PATH, 2).enter(timeout=0)) == 4
+        assert (
+            await count_successes(4, lambda: DoubleBarrier(zk, PATH, 2, layout=KAZOO).enter(timeout=0)) == 4
+        )
 
 
 async def test_an_attempt_enters_a_cyclic_barrier_that_lacks_one_member(zk):

@@ -15,6 +15,7 @@ import trio
 import coord
 from coord import Client
 from recipes import (
+    KAZOO,
     CyclicBarrier,
     DoubleBarrier,
     Election,
@@ -47,7 +48,7 @@ HELD: dict[str, Held] = {
     "leadership": lambda zk: Election(zk, "/election").lead(),
     "permit": lambda zk: Semaphore(zk, "/semaphore", 1).acquire(),
     "item": item,
-    "place in a double barrier": lambda zk: DoubleBarrier(zk, "/barrier", 1).enter(),
+    "place in a double barrier": lambda zk: DoubleBarrier(zk, "/barrier", 1, layout=KAZOO).enter(),
     "place in a cyclic barrier": lambda zk: CyclicBarrier(zk, "/barrier", 1).enter(),
 }
 

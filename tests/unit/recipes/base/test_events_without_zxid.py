@@ -10,7 +10,7 @@ import trio
 
 import coord
 from coord.testing import embedded_ensemble
-from recipes import Barrier, CyclicBarrier, DoubleBarrier, Lock, Semaphore
+from recipes import KAZOO, Barrier, CyclicBarrier, DoubleBarrier, Lock, Semaphore
 from tests.robustness.simulation.recipes.network import ClientNetwork
 from tests.support.ensemble.lag import lagging
 
@@ -52,12 +52,12 @@ async def pass_barrier(zk, read):
 
 async def arrive_last(zk, write):
     await write()
-    async with DoubleBarrier(zk, "/recipe", 2):
+    async with DoubleBarrier(zk, "/recipe", 2, layout=KAZOO):
         pass
 
 
 async def arrive_first(zk, read):
-    async with DoubleBarrier(zk, "/recipe", 2):
+    async with DoubleBarrier(zk, "/recipe", 2, layout=KAZOO):
         await read()
 
 

@@ -33,7 +33,7 @@ NO_WRITE = [ACL(Perms.ALL & ~Perms.WRITE, TEAM)]
 BLOCKS = {
     "CyclicBarrier": lambda zk, path, acl: CyclicBarrier(zk, path, 1, acl=acl),
     "Discovery": lambda zk, path, acl: Discovery(zk, path, acl=acl).register(ServiceInstance("web", "a")),
-    "DoubleBarrier": lambda zk, path, acl: DoubleBarrier(zk, path, 1, acl=acl),
+    "DoubleBarrier": lambda zk, path, acl: DoubleBarrier(zk, path, 1, layout=KAZOO, acl=acl),
     "Once": lambda zk, path, acl: Once(zk, path, within=0, acl=acl).turn(),
     "Party": lambda zk, path, acl: Party(zk, path, acl=acl).join(),
     "Semaphore": lambda zk, path, acl: Semaphore(zk, path, 2, layout=CURATOR, acl=acl),

@@ -62,7 +62,7 @@ async def test_a_service(zk):
 
 
 async def test_a_member_of_a_double_barrier(zk):
-    async with recipes.DoubleBarrier(zk, "/x", 1, name=Name.EU):
+    async with recipes.DoubleBarrier(zk, "/x", 1, layout=recipes.KAZOO, name=Name.EU):
         assert any(name.endswith("-eu") for name in await zk.children("/x"))
 
 

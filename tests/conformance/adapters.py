@@ -18,7 +18,7 @@ import trio
 from coord import OPEN_ACL, NodeExists
 from coord.internal.tasks import background_task
 from coord.recipes.kafka.records import PartitionState, encode_state, state_path
-from recipes import CURATOR
+from recipes import CURATOR, KAZOO
 from tests.conformance.base_adapters import Adapter, Holder
 from tests.conformance.rules import (
     EXCLUDES_NOBODY,
@@ -463,7 +463,9 @@ class DoubleBarrier(Holder):
     sequences = (ACL,)
 
     def make(self):
-        return self.api.DoubleBarrier(self.zk, self.path, **self.pick("data", "acl", "name", count=2))
+        return self.api.DoubleBarrier(
+            self.zk, self.path, **self.pick("data", "acl", "name", count=2, layout=KAZOO)
+        )
 
     def acquire(self, recipe):
         return recipe.enter(**self.pick("timeout")) if "timeout" in self.options else recipe

@@ -106,7 +106,7 @@ class Programs:
 
     async def lease_clock(self):
         for _ in range(2):
-            await self.api.MultiLease(self.zk, 1, self.path, 10, clock=self.now).take()
+            await self.api.MultiLease(self.zk, 1, self.path, 10, holder="me", clock=self.now).take()
 
     async def timetable_clock(self):
         async def work(run):

@@ -138,10 +138,10 @@ class Waits(Program):
         await self.call(barrier.wait)
 
     async def double_barrier_enter(self):
-        await self.enter(lambda: self.api.DoubleBarrier(self.zk, "/a", 2))
+        await self.enter(lambda: self.api.DoubleBarrier(self.zk, "/a", 2, layout=self.api.KAZOO))
 
     async def double_barrier_leave(self):
-        async with self.api.DoubleBarrier(self.zk, "/double", 2):
+        async with self.api.DoubleBarrier(self.zk, "/double", 2, layout=self.api.KAZOO):
             self.about_to_wait()
 
     async def cyclic_barrier_enter(self):
@@ -313,7 +313,7 @@ class Partners(Program):
 
     async def double_barrier_leave(self):
         self.about_to_wait()
-        async with self.api.DoubleBarrier(self.zk, "/double", 2) as member:
+        async with self.api.DoubleBarrier(self.zk, "/double", 2, layout=self.api.KAZOO) as member:
             await member.wait_lost()
 
     async def cyclic_barrier_wait(self):

@@ -8,7 +8,6 @@ run in real time.
 from __future__ import annotations
 
 import itertools
-import logging
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 
@@ -56,9 +55,6 @@ OBSERVERS = {
     "Topics": [("view",), ("describe",), ("assignments",), ("records",)],
 }
 """The methods that only read, with their arguments."""
-
-OPEN_PATHS = ("CyclicBarrier", "Discovery", "DoubleBarrier", "Once", "Party")
-"""The recipes whose `acl` does not cover their path. Released programs rely on that."""
 
 VARIANTS = [
     pytest.param(adapter, options, id=adapter.__name__ + "-curator" * bool(options))
@@ -262,29 +258,9 @@ def test_a_client_that_may_only_read_can_observe(ensemble, adapter, options):
 @pytest.mark.parametrize(
     ("adapter", "options"), [each for each in VARIANTS if adapters.ACL in each.values[0].sequences]
 )
-def test_a_recipe_warns_if_its_acl_leaves_its_path_open(ensemble, adapter, options, caplog):
-    def warnings():
-        """The members of a cyclic barrier stop one at a time, so the last may report its loss."""
-        texts = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
-        return [text for text in texts if not text.startswith("place in the cyclic barrier")]
-
-    with ExitStack() as stack:
-        zk = ensemble.connect(ensemble.hosts, stack, auth=TEAM)
-        paths = []
-        for _ in range(2):
-            with staged(ensemble, adapter, options) as stage:
-                stage.enter(zk, zk, acl=CREATOR_ACL)
-                paths.append(stage.path)
-                is_open = ensemble.inspector.get_acl(stage.path)[0] == list(OPEN_ACL)
-        assert is_open == (adapter.recipe in OPEN_PATHS or (adapter.recipe == "Semaphore" and bool(options)))
-        assert len(warnings()) == is_open
-        assert all(
-            "default_acl" in text and f"{adapter.recipe} creates {paths[0]} " in text for text in warnings()
-        )
-    caplog.clear()
-    with ExitStack() as stack:
-        for default_acl, acl in ((None, OPEN_ACL), (OPEN_ACL, CREATOR_ACL), (CREATOR_ACL, CREATOR_ACL)):
-            zk = ensemble.connect(ensemble.hosts, stack, auth=TEAM, default_acl=default_acl)
-            with staged(ensemble, adapter, options) as stage:
-                stage.enter(zk, zk, acl=acl)
-    assert warnings() == []
+@pytest.mark.parametrize("flavor", FLAVORS)
+def test_the_acl_of_a_recipe_covers_its_new_path(ensemble, adapter, options, flavor):
+    acl = [ACL(Perms.ALL, Id("digest", digest_id("team", "secret")))]
+    with staged(ensemble, adapter, options) as stage:
+        stage.enter(ensemble.subjects[flavor], ensemble.peer, flavor, acl=acl)
+        assert ensemble.inspector.get_acl(stage.path)[0] == acl

@@ -55,7 +55,7 @@ def acquire_with_timeout(theirs: Any, ours: Lock, zk: Client) -> None:
 def outlive_the_holder(theirs: Any, ours: Lock, zk: Client) -> None:
     theirs.acquire(ephemeral=False)
     assert theirs.client.exists(f"{theirs.path}/{theirs.node}").ephemeralOwner == 0
-    assert Lease(zk, ours.path, 60).take()
+    assert Lease(zk, ours.path, 60, holder="me").take()
     assert zk.ephemerals() == []
 
 

@@ -2,11 +2,12 @@
 
     python mixed_worker.py HOSTS JOURNAL NUMBER
 
-It uses only the API of the released version. Workers with even numbers run one version, and those with odd
-numbers the other. Each event is one JSON line that is appended to the journal, so the file shows the order of
-all events.
+It uses only the API of the released version, apart from the upgrade steps. Workers with even numbers run one
+version, and those with odd numbers the other. Each event is one JSON line that is appended to the journal, so
+the file shows the order of all events.
 """
 
+import inspect
 import json
 import sys
 import time
@@ -23,6 +24,10 @@ REPEATS = 10
 LIMIT = 60
 """The rate limit. It is above 50, so that the versions merge each other's entries."""
 PERIOD = 0.5
+BARRIER_LAYOUT = (
+    {"layout": recipes.KAZOO} if "layout" in inspect.signature(recipes.DoubleBarrier).parameters else {}
+)
+"""This version requires the argument, and 0.15.0 does not accept it."""
 
 
 class Worker:
@@ -36,7 +41,9 @@ class Worker:
         self.journal.write(json.dumps([event, self.number, *values]).encode() + b"\n")
 
     async def meet(self):
-        async with recipes.DoubleBarrier(self.zk, f"/meetings/{next(self._meetings)}", WORKERS):
+        async with recipes.DoubleBarrier(
+            self.zk, f"/meetings/{next(self._meetings)}", WORKERS, **BARRIER_LAYOUT
+        ):
             pass
 
     async def lock(self):
@@ -102,7 +109,7 @@ class Worker:
             is_slow = number % WORKERS == self.number
             await trio.sleep(0.05 * is_slow)
             self.record("arrives", number)
-            async with recipes.DoubleBarrier(self.zk, "/rounds", WORKERS, **name):
+            async with recipes.DoubleBarrier(self.zk, "/rounds", WORKERS, **BARRIER_LAYOUT, **name):
                 self.record("started", number)
                 await trio.sleep(0.05 * is_slow)
                 self.record("finishes", number)

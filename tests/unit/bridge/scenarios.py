@@ -243,10 +243,10 @@ async def barrier(c: Any, zk: Any) -> None:
 
 
 async def double_barrier(c: Any, zk: Any) -> None:
-    async with c.DoubleBarrier(zk, "/phase", 1) as place:
+    async with c.DoubleBarrier(zk, "/phase", 1, layout=c.KAZOO) as place:
         assert not place.lost
-    async with c.DoubleBarrier(zk, "/phase", 1, b"host", name="a").enter(timeout=5):
-        (participant,) = await c.DoubleBarrier(zk, "/phase", 1).participants()
+    async with c.DoubleBarrier(zk, "/phase", 1, b"host", layout=c.KAZOO, name="a").enter(timeout=5):
+        (participant,) = await c.DoubleBarrier(zk, "/phase", 1, layout=c.KAZOO).participants()
         assert (participant.name, participant.data) == ("a", b"host")
 
 

@@ -20,7 +20,7 @@ BLOCKS = {
     "Election": lambda api, zk: api.Election(zk, PATH).lead(),
     "Once": lambda api, zk: api.Once(zk, PATH).turn("monday"),
     "parallel Once": lambda api, zk: api.Once(zk, PATH, parallel=True).turn("monday"),
-    "DoubleBarrier": lambda api, zk: api.DoubleBarrier(zk, PATH, 1).enter(),
+    "DoubleBarrier": lambda api, zk: api.DoubleBarrier(zk, PATH, 1, layout=api.KAZOO).enter(),
     "CyclicBarrier": lambda api, zk: api.CyclicBarrier(zk, PATH, 1).enter(),
 }
 

@@ -111,7 +111,7 @@ def enter(manager):
         lambda zk: enter(blocking.Lock(zk, "/lock")),
         lambda zk: blocking.Lock(zk, "/lock").acquire(),
         lambda zk: enter(zk.transaction()),
-        lambda zk: blocking.Lease(zk, "/lease", 60).release(),
+        lambda zk: blocking.Lease(zk, "/lease", 60, holder="me").release(),
         lambda zk: blocking.connect(zk.hosts).start(),
     ],
 )

@@ -65,6 +65,17 @@ def test_a_double_barrier_without_the_layout_of_another_library(api: Any) -> Non
 
 
 @in_all_flavors
+@pytest.mark.parametrize(("options", "error"), [({}, TypeError), ({"holder": ""}, ValueError)])
+def test_a_lease_without_a_holder(api: Any, options: dict[str, str], error: type[Exception]) -> None:
+    """With the host's name as a default, all processes of a machine would get the lease."""
+    advice = r"holder=socket\.gethostname\(\)"
+    with pytest.raises(error, match=advice):
+        api.Lease(unused_client(api), "/a", 60, **options)
+    with pytest.raises(error, match=advice):
+        api.MultiLease(unused_client(api), 2, "/a", 60, **options)
+
+
+@in_all_flavors
 def test_leaving_a_double_barrier_as_in_kazoo(api: Any) -> None:
     barrier = api.DoubleBarrier(unused_client(api), "/a", 1, layout=api.KAZOO)
     with pytest.raises(AttributeError, match=r"when its block ends.*release\(\)"):

@@ -326,7 +326,8 @@ def test_a_new_copy_needs_no_more_requests_than_a_used_object(world, name):
 
     arguments, use = USES[name]
     observer = Counting()
-    recipe = getattr(blocking, name)(blocking.LazyClient(world.hosts), *arguments)
+    options = {"layout": blocking.KAZOO} if name == "DoubleBarrier" else {}
+    recipe = getattr(blocking, name)(blocking.LazyClient(world.hosts), *arguments, **options)
     received = copy_of(blocking.LazyClient(world.hosts))
     received._real._options["observer"] = observer  # no pickle has one
     kept = copy_of(recipe)
@@ -337,7 +338,12 @@ def test_a_new_copy_needs_no_more_requests_than_a_used_object(world, name):
 
 
 def test_a_deep_copy_shares_lazy_clients_and_their_recipes(zk):
-    shared = [zk, blocking.ReadWriteLock(zk, "/a").read, blocking.Lease(zk, "/b", 5), aio.LazyClient("a")]
+    shared = [
+        zk,
+        blocking.ReadWriteLock(zk, "/a").read,
+        blocking.Lease(zk, "/b", 5, holder="me"),
+        aio.LazyClient("a"),
+    ]
     shared += [JobLock(zk, "report"), secured]
     assert all(one is other for one, other in zip(shared, copy.deepcopy(shared), strict=True))
 
@@ -500,7 +506,7 @@ def test_a_subclass_can_catch_the_refusal(api):
 def test_the_refusal_of_a_lease_asks_for_a_holder(zk, arguments):
     name, *rest = arguments
     with pytest.raises(TypeError, match="each process needs its own `holder`"):
-        pickle.dumps(getattr(blocking, name)(zk, *rest))
+        pickle.dumps(getattr(blocking, name)(zk, *rest, holder="me"))
 
 
 def test_objects_of_one_session_are_neither_pickled_nor_deep_copied(world, zk):

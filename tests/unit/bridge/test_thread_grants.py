@@ -48,7 +48,7 @@ HELD: dict[str, tuple[Callable[[Client], Any], str]] = {
     "writer": (lambda zk: blocking.ReadWriteLock(zk, "/a").write, "acquire"),
     "semaphore": (lambda zk: blocking.Semaphore(zk, "/a", 1), "acquire"),
     "election": (lambda zk: blocking.Election(zk, "/a"), "lead"),
-    "double barrier": (lambda zk: blocking.DoubleBarrier(zk, "/a", 1), "enter"),
+    "double barrier": (lambda zk: blocking.DoubleBarrier(zk, "/a", 1, layout=blocking.KAZOO), "enter"),
     "cyclic barrier": (lambda zk: blocking.CyclicBarrier(zk, "/a", 1), "enter"),
 }
 
@@ -139,7 +139,7 @@ WAITING: dict[str, Callable[[Client], Callable[..., object]]] = {
     "contender queue": lambda zk: blocking.ContenderQueue(zk, "/a").acquire,
     "semaphore": lambda zk: blocking.Semaphore(zk, "/permits", 1).acquire,
     "election": lambda zk: blocking.Election(zk, "/a").lead,
-    "double barrier": lambda zk: blocking.DoubleBarrier(zk, "/b", 2).enter,
+    "double barrier": lambda zk: blocking.DoubleBarrier(zk, "/b", 2, layout=blocking.KAZOO).enter,
     "cyclic barrier": lambda zk: blocking.CyclicBarrier(zk, "/b", 2).enter,
 }
 

@@ -48,7 +48,7 @@ def test_a_timeout_of_zero_does_not_limit_the_function(world, zk, run):
 def test_an_attempt_on_a_lease_waits_for_a_client_that_is_reading_it(zk, in_thread):
     ends = []
     with blocking.Lock(zk, "/lease") as grant:
-        thread = in_thread(lambda: ends.append(blocking.Lease(zk, "/lease", 60).take(timeout=0)))
+        thread = in_thread(lambda: ends.append(blocking.Lease(zk, "/lease", 60, holder="me").take(timeout=0)))
         wait_until(lambda: len(zk.children("/lease")) == 2 or not thread.is_alive())
         grant.verify()
     join(thread)

@@ -12,6 +12,7 @@ import trio.lowlevel
 
 import coord
 from coord.recipes import (
+    KAZOO,
     Barrier,
     Counter,
     CyclicBarrier,
@@ -58,12 +59,12 @@ async def use_cyclic_barrier(zk: coord.Client, work: Work) -> None:
 
 
 async def use_double_barrier(zk: coord.Client, work: Work) -> None:
-    async with DoubleBarrier(zk, PATH, 2):
+    async with DoubleBarrier(zk, PATH, 2, layout=KAZOO):
         await work()
 
 
 async def use_lease(zk: coord.Client, work: Work) -> None:
-    await Lease(zk, PATH, 60).take()
+    await Lease(zk, PATH, 60, holder="me").take()
     await work()
 
 

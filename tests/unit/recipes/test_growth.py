@@ -154,7 +154,9 @@ async def barrier(site, n):
 
 
 async def double_barrier(site, n):
-    return await site.requests_of(hold, [recipes.DoubleBarrier(zk, PATH, n) for zk in await site.clients(n)])
+    return await site.requests_of(
+        hold, [recipes.DoubleBarrier(zk, PATH, n, layout=recipes.KAZOO) for zk in await site.clients(n)]
+    )
 
 
 async def cyclic_barrier(site, n):

@@ -1,6 +1,7 @@
 """Each option of a lock, an election, a barrier and the broker registry reaches the code that applies it."""
 
 from contextlib import suppress
+from functools import partial
 
 import pytest
 import trio
@@ -10,6 +11,7 @@ from coord import ACL, Id, Loss, Perms, blocking
 from coord.recipes.double_barrier import SAMPLE_SIZE
 from coord.testing import server_in_thread
 from recipes import (
+    KAZOO,
     Barrier,
     BrokerIdTaken,
     BrokerRegistry,
@@ -36,7 +38,7 @@ GRANTS = {
     "ReadWriteLock": lambda zk, **options: ReadWriteLock(zk, PATH, **options).write,
     "Semaphore": lambda zk, **options: Semaphore(zk, PATH, 1, **options),
     "Election": lambda zk, **options: Election(zk, PATH, **options).lead(),
-    "DoubleBarrier": lambda zk, **options: DoubleBarrier(zk, PATH, 1, **options),
+    "DoubleBarrier": lambda zk, **options: DoubleBarrier(zk, PATH, 1, layout=KAZOO, **options),
     "CyclicBarrier": lambda zk, **options: CyclicBarrier(zk, PATH, 1, **options),
 }
 
@@ -119,13 +121,13 @@ async def test_the_acl_covers_a_cyclic_barrier_after_a_change_of_its_count(zk):
 async def test_a_member_that_inherits_its_place_has_its_own_acl_and_data(zk):
     async def be_replaced(task_status):
         with suppress(GrantLost):
-            async with DoubleBarrier(zk, PATH, 1, b"earlier", name="a"):
+            async with DoubleBarrier(zk, PATH, 1, b"earlier", layout=KAZOO, name="a"):
                 task_status.started()
                 await trio.sleep_forever()
 
     async with trio.open_nursery() as nursery:
         await nursery.start(be_replaced)
-        async with DoubleBarrier(zk, PATH, 1, b"later", name="a", acl=OWN_ACL) as place:
+        async with DoubleBarrier(zk, PATH, 1, b"later", layout=KAZOO, name="a", acl=OWN_ACL) as place:
             await assert_own_acl(zk, [place.path])
             assert (await zk.get(place.path))[0] == b"later"
 
@@ -133,7 +135,7 @@ async def test_a_member_that_inherits_its_place_has_its_own_acl_and_data(zk):
 async def test_a_member_that_replaces_a_waiting_one_has_its_own_data(zk):
     async def enter(data, name):
         with suppress(MemberNameTaken):
-            async with DoubleBarrier(zk, PATH, 2, data, name=name) as place:
+            async with DoubleBarrier(zk, PATH, 2, data, layout=KAZOO, name=name) as place:
                 assert (await zk.get(place.path))[0] == data
 
     async with trio.open_nursery() as nursery:
@@ -146,7 +148,8 @@ async def test_a_member_that_replaces_a_waiting_one_has_its_own_data(zk):
 
 
 @pytest.mark.parametrize(
-    ("recipe", "parent"), [(DoubleBarrier, PATH), (CyclicBarrier, f"{PATH}/cyclic-barrier/members")]
+    ("recipe", "parent"),
+    [(partial(DoubleBarrier, layout=KAZOO), PATH), (CyclicBarrier, f"{PATH}/cyclic-barrier/members")],
 )
 async def test_a_waiting_member_that_returns_keeps_its_data(zk, recipe, parent):
     async def enter():
@@ -167,7 +170,7 @@ async def test_a_waiting_member_that_returns_keeps_its_data(zk, recipe, parent):
 @pytest.mark.parametrize("count", [1, 2 * SAMPLE_SIZE + 2])
 async def test_a_round_keeps_the_data_of_the_barriers_path(zk, count):
     async def enter():
-        async with DoubleBarrier(zk, PATH, count):
+        async with DoubleBarrier(zk, PATH, count, layout=KAZOO):
             entered.append(True)
         assert len(entered) == count
 

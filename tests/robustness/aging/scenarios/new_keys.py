@@ -33,12 +33,14 @@ async def elections(site, zk):
 
 @scenario()
 async def leases(site, zk):
-    yield lambda key: take_and_release(recipes.Lease(zk, f"/leases/{key}", 5))
+    yield lambda key: take_and_release(recipes.Lease(zk, f"/leases/{key}", 5, holder="me"))
 
 
 @scenario()
 async def multiple_leases(site, zk):
-    yield lambda key: take_and_release(recipes.MultiLease(zk, path=f"/leases/{key}", count=2, seconds=5))
+    yield lambda key: take_and_release(
+        recipes.MultiLease(zk, holder="me", path=f"/leases/{key}", count=2, seconds=5)
+    )
 
 
 @scenario()
@@ -60,7 +62,9 @@ CACHED_REPLIES = KnownGrowth(
 
 @scenario(remaining_znodes(PERSISTENT_PATH, 1), CACHED_REPLIES)
 async def double_barriers(site, zk):
-    yield lambda key: enter_and_leave(recipes.DoubleBarrier(zk, f"/barriers/{key}", 1).enter())
+    yield lambda key: enter_and_leave(
+        recipes.DoubleBarrier(zk, f"/barriers/{key}", 1, layout=recipes.KAZOO).enter()
+    )
 
 
 @scenario(remaining_znodes("A cyclic barrier stores its count and the outcome of its last group.", 7))

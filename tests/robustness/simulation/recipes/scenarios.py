@@ -15,6 +15,7 @@ import trio
 
 from coord import READ_ACL, Client, NoAuth, NodeExists, NoNode, SessionHandle
 from recipes import (
+    KAZOO,
     Barrier,
     DoubleBarrier,
     Election,
@@ -344,7 +345,7 @@ async def _pass_double_barrier(work: Workload, path: str) -> bool:
         arrived[zk] = registers[zk].acknowledged
         failed.add(zk)
         with work.tolerating_losses(), giving_up(zk):
-            async with DoubleBarrier(zk, path, CLIENTS).enter(timeout=FAULTY_SECONDS + 30):
+            async with DoubleBarrier(zk, path, CLIENTS, layout=KAZOO).enter(timeout=FAULTY_SECONDS + 30):
                 assert len(arrived) == CLIENTS, f"a member starts after {len(arrived)} have arrived"
                 other = work.random.choice(work.clients)
                 await registers[other].read(zk, arrived[other])

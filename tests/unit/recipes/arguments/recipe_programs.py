@@ -154,18 +154,25 @@ async def barrier(scene, given):
 
 
 async def list_participants(zk):
-    await DoubleBarrier(zk, "/p", 2).participants()
+    await DoubleBarrier(zk, "/p", 2, layout=KAZOO).participants()
 
 
 @program(list_participants, **CONTENDER, count=2, name="a", timeout=5.0)
 async def double_barrier(scene, given):
     async def take_part():
-        async with DoubleBarrier(scene.zk, "/p", 2):
+        async with DoubleBarrier(scene.zk, "/p", 2, layout=KAZOO):
             await trio.sleep(1)
 
     await scene.start(take_part)
     barrier = DoubleBarrier(
-        given.zk, given.path, given.count, given.data, name=given.name, policy=given.policy, acl=given.acl
+        given.zk,
+        given.path,
+        given.count,
+        given.data,
+        layout=KAZOO,
+        name=given.name,
+        policy=given.policy,
+        acl=given.acl,
     )
     await scene.hold_during_disconnection(barrier.enter(timeout=given.timeout))
 

@@ -239,7 +239,7 @@ async def test_a_lease_refuses_a_curator_lock_at_its_path(zk: Client) -> None:
     await zk.create(f"{PATH}/_c_{U}-lock-", ephemeral=True, sequential=True, make_parents=True)
     async with nothing_of_ours_stays(zk):
         with pytest.raises(LayoutConflict):
-            await Lease(zk, PATH, 60).take()
+            await Lease(zk, PATH, 60, holder="me").take()
 
 
 async def test_the_queue_of_a_semaphore_is_checked_too(zk: Client) -> None:

@@ -76,13 +76,13 @@ async def test_it_outlives_its_session(hosts: str, zk: Client, clock: Clock) -> 
 
 
 async def test_the_znode_has_kazoos_format(zk: Client, clock: Clock) -> None:
-    await Lease(zk, PATH, 60, clock=clock).take()
+    await Lease(zk, PATH, 60, holder=socket.gethostname(), clock=clock).take()
     data, stat = await zk.get(RECORD)
     assert json.loads(data) == {"version": 1, "holder": socket.gethostname(), "end": "2030-02-01T00:00:30"}
     assert stat.ephemeral_owner == 0
     newer = b'{"version": 2, "anything": "else"}'
     await zk.set(RECORD, newer)
-    lease = Lease(zk, PATH, 60, clock=clock)
+    lease = Lease(zk, PATH, 60, holder="me", clock=clock)
     assert await lease.take() is None  # written by a newer kazoo: its holder is unknown
     assert await lease.current() is None
     await lease.release()
@@ -115,12 +115,12 @@ def test_an_end_in_another_form_raises_an_error(end):
 async def test_invalid_arguments_are_refused(zk: Client) -> None:
     for seconds in (0.5, -1, float("nan"), float("inf")):
         with pytest.raises(ValueError, match="1 to"):
-            Lease(zk, PATH, seconds)
+            Lease(zk, PATH, seconds, holder="me")
     with pytest.raises(ValueError, match="count must be at least 1"):
-        MultiLease(zk, 0, PATH, 60)
+        MultiLease(zk, 0, PATH, 60, holder="me")
     await zk.create(RECORD, b"rubbish", make_parents=True)
     with pytest.raises(ValueError, match=RECORD):
-        await Lease(zk, PATH, 60).take()
+        await Lease(zk, PATH, 60, holder="me").take()
     with pytest.raises(coord.RequestTooLarge):
         await Lease(zk, PATH, 60, "x" * 2_000_000).take()
 

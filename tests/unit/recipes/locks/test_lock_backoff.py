@@ -48,7 +48,7 @@ async def set_limit(zk):
 
 
 async def take_lease(zk):
-    await Lease(zk, PATH, 60).take()
+    await Lease(zk, PATH, 60, holder="me").take()
 
 
 async def downgrade(zk):

@@ -1,4 +1,4 @@
-"""A torchrun agent joins its run: the warning about the default id, and the time limits."""
+"""A torchrun agent joins its run: the refusal of the default id, and the time limits."""
 
 from __future__ import annotations
 
@@ -82,10 +82,16 @@ def contenders(zk):
     return set(zk.children(LOCK))
 
 
-@pytest.mark.parametrize(("run_id", "warnings"), [("none", 1), ("job", 0)])
-def test_only_the_default_id_causes_a_warning(start_agent, caplog, run_id, warnings):
-    start_agent(run_id).result(WAIT_SECONDS).store.set("key", "value")
-    assert caplog.text.count("give each job its own --rdzv-id") == warnings
+def test_an_agent_without_an_id_is_refused(server, start_agent):
+    with pytest.raises(ValueError, match="pass the same --rdzv-id"):
+        start_agent("none").result(WAIT_SECONDS)
+    with connect(server.connect_string) as zk:
+        assert zk.exists("/torchrun") is None
+
+
+def test_an_agent_with_an_id_joins_its_run(start_agent, caplog):
+    start_agent("job").result(WAIT_SECONDS).store.set("key", "value")
+    assert "--rdzv-id" not in caplog.text
 
 
 @pytest.mark.slow

@@ -138,15 +138,57 @@ def test_a_job_that_cannot_work_is_reported_when_it_is_added(
     assert caplog.text.count("cannot run the job") == len(bad)
 
 
-def test_jobs_that_would_replace_each_other_get_a_warning(
-    cluster: Cluster, caplog: pytest.LogCaptureFixture
+CRON = {"trigger": "cron", "year": 2999}
+DAILY = {"trigger": "interval", "days": 1}
+ONE_TIME = {"trigger": "date", "run_date": datetime(2999, 1, 1, tzinfo=UTC)}
+
+
+@pytest.mark.parametrize("started", [True, False])
+@pytest.mark.parametrize(
+    ("jobs", "errors"),
+    [
+        ([DAILY, DAILY], 1),
+        ([DAILY, CRON], 1),
+        ([CRON, DAILY], 1),
+        ([CRON, CRON], 0),
+        ([DAILY, ONE_TIME], 0),
+        ([ONE_TIME, DAILY], 0),
+        ([DAILY, DAILY | {"id": "second"}], 0),
+        ([DAILY, DAILY | {"args": ["second"]}], 0),
+    ],
+)
+def test_a_job_that_could_replace_the_runs_of_another_is_an_error(
+    cluster: Cluster, jobs: list[dict[str, Any]], errors: int, started: bool
+) -> None:
+    scheduler = cluster.scheduler(start=started)
+    for options in jobs:
+        scheduler.add_job(print, **options)
+    if not started:
+        scheduler.start()
+    messages = [str(event.exception) for event in cluster.heard(events.EVENT_JOB_ERROR)]
+    assert len(messages) == errors
+    assert all(message.endswith("give each job an id") for message in messages)
+
+
+@pytest.mark.parametrize("removed", ["job", "job store"])
+def test_a_job_with_the_name_of_another_runs_only_after_that_is_removed(
+    cluster: Cluster, removed: str
 ) -> None:
     scheduler = cluster.scheduler()
-    scheduler.add_job(print, "cron", year=2998)
-    scheduler.add_job(print, "cron", year=2999)
-    assert "several jobs" not in caplog.text
-    scheduler.add_job(print, "interval", days=1)
-    assert "several jobs have the name builtins:print" in caplog.text
+    scheduler.add_jobstore("memory", "other")
+    first = scheduler.add_job(print, jobstore="other", **DAILY)
+    second = scheduler.add_job(print, **DAILY)
+    for job in (second, first):
+        submit(job, job.next_run_time)
+        settle(scheduler)
+    assert [event.job_id for event in cluster.heard(events.EVENT_JOB_ERROR)] == [second.id] * 2
+    assert [event.job_id for event in cluster.heard(events.EVENT_JOB_EXECUTED)] == [first.id]
+    if removed == "job":
+        first.remove()
+    else:
+        scheduler.remove_jobstore("other")
+    submit(second, now())
+    wait_until(lambda: cluster.heard(events.EVENT_JOB_EXECUTED)[-1].job_id == second.id)
 
 
 # -- changes at run time --------------------------------------------------------------------------------

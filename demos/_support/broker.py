@@ -12,6 +12,7 @@ from __future__ import annotations
 import signal
 from contextlib import suppress
 from functools import partial
+from uuid import uuid4
 
 import trio
 
@@ -43,11 +44,12 @@ class BrokerProcess:
         listeners = await trio.open_tcp_listeners(0, host=HOST)
         port = listeners[0].socket.getsockname()[1]
         info = BrokerInfo(self._id, [("PLAINTEXT", HOST, port)], self._rack)
+        disk_id = str(uuid4())  # the logs are in memory, so each start is like a new disk
         async with coord.connect(self._server, timeout=self._session_seconds) as self._zk:
             registry = BrokerRegistry(self._zk)
             self._controller = Controller(self._zk)
             async with (
-                registry.register(info) as registration,
+                registry.register(info, disk_id=disk_id) as registration,
                 self._controller.standby(),
                 trio.open_nursery() as nursery,
             ):

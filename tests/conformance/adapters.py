@@ -694,7 +694,7 @@ class PartitionLeader(Holder):
         registry = self.make()
         if "function" in self.options:  # the check expects no znodes; a valid function would get ValueError
             await registry.run_leader(None, self.function)
-        async with registry.register(self.api.BrokerInfo(1)) as registration:
+        async with registry.register(self.api.BrokerInfo(1), disk_id="first") as registration:
             await registry.run_leader(registration, self.lead)
 
     async def lead(self, partition, grant):

@@ -268,7 +268,7 @@ class Waits(Program):
 
     async def run_leader(self):
         async def assign_leaders(term):
-            await topics.settle(term, [1])
+            await topics.settle(term, [1], caught_up=())
 
         async with self.broker() as (registry, me):
             topics = await self.create_topic()

@@ -52,7 +52,10 @@ async def test_a_follower_joins_an_idle_partition_although_its_first_report_is_i
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         registry = BrokerRegistry(zk)
         topics = Topics(zk)
-        async with registry.register(BrokerInfo(1)) as leader, trio.open_nursery() as nursery:
+        async with (
+            registry.register(BrokerInfo(1), disk_id="first") as leader,
+            trio.open_nursery() as nursery,
+        ):
             nursery.start_soon(registry.run_controller, 1, Controller(zk).run)
             nursery.start_soon(LogBroker(zk, leader, reply_as_follower, {}).run)
             await topics.create("orders", {0: [1, 2]})
@@ -85,7 +88,10 @@ async def test_a_follower_gets_the_whole_initial_log_and_then_limited_batches():
         record, _ = (await topics.records())["orders"]
         name = log_name(record.topic_id, partition)
         logs[name] = Log(record.topic_id, partition, messages=["old"] * initial)
-        async with registry.register(BrokerInfo(1)) as leader, trio.open_nursery() as nursery:
+        async with (
+            registry.register(BrokerInfo(1), disk_id="first") as leader,
+            trio.open_nursery() as nursery,
+        ):
             broker = LogBroker(zk, leader, reply_as_follower, logs)
             nursery.start_soon(registry.run_controller, 1, Controller(zk).run)
             nursery.start_soon(broker.run)

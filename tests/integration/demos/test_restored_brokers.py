@@ -36,7 +36,8 @@ class Brokers:
     async def run(self, server, number):
         async with coord.connect(server.connect_string, timeout=3) as zk:
             registry, info = BrokerRegistry(zk), BrokerInfo(number, [("PLAINTEXT", "broker", number)])
-            async with registry.register(info, takeover_seconds=60) as me, trio.open_nursery() as nursery:
+            registration = registry.register(info, takeover_seconds=60, disk_id="first")
+            async with registration as me, trio.open_nursery() as nursery:
                 broker = self._running[number] = LogBroker(zk, me, self._send, self.disks[number])
                 nursery.start_soon(broker.run)
                 nursery.start_soon(registry.run_controller, number, Controller(zk).run)

@@ -41,9 +41,9 @@ def main() -> int:
         ("--eligible", EligibleRun, "like --disks, but all brokers register min_in_sync=2"),
         ("--mixed-minimums", MixedRun, "like --eligible, but each start chooses a min_in_sync from 1 to 3"),
         (
-            "--unnamed-disks",
+            "--reused-disk-ids",
             UnprotectedRun,
-            "replace the disks of brokers without disk IDs, which loses messages",
+            "replace disks without changing their IDs, which loses messages",
         ),
     ]:
         models.add_argument(option, dest="run_class", action="store_const", const=run_class, help=description)

@@ -47,7 +47,7 @@ class Disk:
 
 
 class DiskCluster(Cluster):
-    names_disks = True
+    changes_disk_ids = True
 
     def __init__(self, *args) -> None:
         super().__init__(*args)
@@ -63,7 +63,7 @@ class DiskCluster(Cluster):
     async def _run_broker(self, process: Process, zk: coord.Client) -> None:
         disk = self._disks[process.id]
         info = BrokerInfo(process.id, [("PLAINTEXT", "broker", process.id)])
-        disk_id = disk.id if self.names_disks else None
+        disk_id = disk.id if self.changes_disk_ids else "first"
         registration = BrokerRegistry(zk).register(info, disk_id=disk_id, min_in_sync=self.choose_minimum())
         async with registration as process.me, trio.open_nursery() as process.handlers:
             process.broker = self._program.broker(zk, process.me, partial(self.send, process), disk.logs)
@@ -134,7 +134,7 @@ class DiskCluster(Cluster):
 
 
 class UnprotectedCluster(DiskCluster):
-    names_disks = False
+    changes_disk_ids = False
 
 
 class DiskRun(ModelRun):

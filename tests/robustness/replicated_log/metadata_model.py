@@ -102,7 +102,7 @@ class MetadataCluster(Cluster):
         info = BrokerInfo(process.id, [("PLAINTEXT", "broker", process.id)])
         try:
             async with (
-                registry.register(info, cluster_id=disk.cluster_id) as process.me,
+                registry.register(info, cluster_id=disk.cluster_id, disk_id="first") as process.me,
                 trio.open_nursery() as process.handlers,
             ):
                 disk.cluster_id = process.me.cluster_id

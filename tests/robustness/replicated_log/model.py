@@ -177,7 +177,9 @@ class Cluster:
     async def _run_broker(self, process: Process, zk: coord.Client) -> None:
         registry = BrokerRegistry(zk)
         info = BrokerInfo(process.id, [("PLAINTEXT", "broker", process.id)])
-        async with registry.register(info) as process.me, trio.open_nursery() as process.handlers:
+        # The ID hides that the data is lost, so the broker epochs alone must keep an empty replica out.
+        registration = registry.register(info, disk_id="first")
+        async with registration as process.me, trio.open_nursery() as process.handlers:
             process.registered_at = trio.current_time()
             process.broker = self._program.broker(zk, process.me, partial(self.send, process), process.logs)
             process.handlers.start_soon(self._campaign, zk, process.id)

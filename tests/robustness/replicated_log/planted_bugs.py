@@ -14,7 +14,7 @@ from demos._support import log as demo_log
 from tests.robustness.replicated_log import model
 
 BUGS: Final = {
-    "no-caught-up": (model, ", caught_up=())", ")"),
+    "no-caught-up": (model, ", caught_up=())", ", caught_up=view.ids)"),
     "no-fencing": (demo_log, "if leader_epoch < log.leader_epoch:", "if False:"),
     "early-acknowledgement": (demo_log, "wait_replicated(offset + 1)", "wait_replicated(0)"),
 }

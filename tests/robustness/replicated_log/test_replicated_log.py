@@ -105,8 +105,8 @@ def test_a_replaced_disk_loses_no_message_that_another_disk_has(first):
 
 
 @pytest.mark.slow
-def test_without_disk_ids_a_replaced_disk_loses_messages():
-    run = run_model("--unnamed-disks", "--seeds=30")
+def test_a_replaced_disk_with_the_same_id_loses_messages():
+    run = run_model("--reused-disk-ids", "--seeds=30")
     assert re.match(r"seed \d+: orders-\d on broker \d has lost ", run.stdout), run.stdout + run.stderr
 
 

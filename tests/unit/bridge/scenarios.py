@@ -471,7 +471,7 @@ async def brokers(c: Any, zk: Any) -> None:
     async def control(term: Any) -> None:
         assert (term.broker_id, term.lost) == (1, False)
         assert isinstance(term, c.Term)
-        await topics.settle(term, [1])
+        await topics.settle(term, [1], caught_up=())
         raise Enough
 
     await registry.set_cluster_id("shop")
@@ -518,7 +518,7 @@ async def follower_tracking(c: Any, zk: Any) -> None:
         pass
 
     async def settle(term: Any) -> None:
-        await topics.settle(term, [1, 2])
+        await topics.settle(term, [1, 2], caught_up=())
 
     async def lead(partition: Any, grant: Any) -> None:
         async with grant.track_followers(1, min_in_sync=2) as tracker:
@@ -534,7 +534,10 @@ async def follower_tracking(c: Any, zk: Any) -> None:
             errors.append(str(error))
         raise Enough
 
-    async with registry.register(c.BrokerInfo(1)) as me, registry.register(c.BrokerInfo(2)) as follower:
+    async with (
+        registry.register(c.BrokerInfo(1), disk_id="first") as me,
+        registry.register(c.BrokerInfo(2)) as follower,
+    ):
         await topics.create("orders", {0: [1, 2]})
         await registry.run_controller(1, settle)
         try:

@@ -20,9 +20,9 @@ def run_leader(service):
     """Leads a partition whose follower is in sync, but never reports."""
     registry = BrokerRegistry(service.zk)
     topics = Topics(service.zk)
-    with registry.register(BrokerInfo(1)) as me, registry.register(BrokerInfo(2)):
+    with registry.register(BrokerInfo(1), disk_id="first") as me, registry.register(BrokerInfo(2)):
         topics.create("orders", {0: [1, 2]})
-        registry.run_controller(1, lambda term: topics.settle(term, [1, 2]))
+        registry.run_controller(1, lambda term: topics.settle(term, [1, 2], caught_up=()))
         yield lambda fn: registry.run_leader(me, lambda _, grant: fn(grant))
 
 
@@ -69,9 +69,12 @@ def lead_in_asyncio(world, lead):
             topics = aio.Topics(zk)
 
             async def settle(term):
-                await topics.settle(term, [1, 2])
+                await topics.settle(term, [1, 2], caught_up=())
 
-            async with registry.register(BrokerInfo(1)) as me, registry.register(BrokerInfo(2)):
+            async with (
+                registry.register(BrokerInfo(1), disk_id="first") as me,
+                registry.register(BrokerInfo(2)),
+            ):
                 await topics.create("orders", {0: [1, 2]})
                 await registry.run_controller(1, settle)
                 await asyncio.wait_for(registry.run_leader(me, lead), 60)

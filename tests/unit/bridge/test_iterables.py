@@ -188,9 +188,9 @@ def test_the_known_followers_are_read_in_the_thread_of_the_leader(zk):
 
     registry = blocking.BrokerRegistry(zk)
     topics = blocking.Topics(zk)
-    with registry.register(blocking.BrokerInfo(1)) as me:
+    with registry.register(blocking.BrokerInfo(1), disk_id="first") as me:
         topics.create("orders", {0: [1]})
-        registry.run_controller(1, lambda term: topics.settle(term, [1]))
+        registry.run_controller(1, lambda term: topics.settle(term, [1], caught_up=()))
         with pytest.raises(EOFError):
             registry.run_leader(me, lead)
 

@@ -445,7 +445,7 @@ def run_broker(request, service):
     topics = Topics(service.zk)
     with registry.register(BrokerInfo(1, [("PLAINTEXT", "host1", 9092)])) as me:
         topics.create("orders", assign([1], partitions=1, replication=1))
-        registry.run_controller(1, lambda term: topics.settle(term, [1]))
+        registry.run_controller(1, lambda term: topics.settle(term, [1], caught_up=()))
         yield lambda fn: registry.run_leader(me, lambda _, grant: fn(grant))
 
 

@@ -252,7 +252,7 @@ async def restart_of_a_broker(site, n):
     async def run(number, task_status):
         registry = recipes.BrokerRegistry(clients[number])
         with trio.CancelScope() as scope:
-            async with registry.register(info(number)) as me:
+            async with registry.register(info(number), disk_id="first") as me:
                 task_status.started(scope)
                 await registry.run_leader(me, lead)
 

@@ -259,7 +259,7 @@ async def test_a_registry_stays_within_its_chroot(autojump_clock, zk):
             await until_there(zk, "/kafka/admin/replica_removals/1")
             nursery.cancel_scope.cancel()
         await Topics(zk, "/kafka").create("orders", {0: [1, 2]})
-        await registry.run_controller(1, lambda term: Topics(zk, "/kafka").settle(term, [1]))
+        await registry.run_controller(1, lambda term: Topics(zk, "/kafka").settle(term, [1], caught_up=()))
         with pytest.raises(trio.TooSlowError, match="no other replica is in sync for orders-0"):
             await registry.leave(me, timeout=1)
     await registry.retire(1)

@@ -151,7 +151,7 @@ async def settle(scene, given):
 async def start_leader(scene):
     """Register broker 4 as the leader of a partition whose follower is broker 1."""
     topics = await start_cluster(scene)
-    registration = await scene.enter(broker(scene.zk, 4))
+    registration = await scene.enter(broker(scene.zk, 4, disk_id="disk"))
     await topics.create("payments", {0: [4, 1]})
     await topics.wait_for_leaders("payments")
     return BrokerRegistry(scene.zk), registration

@@ -46,8 +46,11 @@ class Leader:
 
 
 @asynccontextmanager
-async def leading(zk, broker_id=1, work=keep_running, **options):
-    async with broker(zk, broker_id, **options) as registration, trio.open_nursery() as nursery:
+async def leading(zk, broker_id=1, work=keep_running, disk_id="first", **options):
+    async with (
+        broker(zk, broker_id, disk_id=disk_id, **options) as registration,
+        trio.open_nursery() as nursery,
+    ):
         leader = Leader(registration, work)
         nursery.start_soon(BrokerRegistry(zk).run_leader, registration, leader.lead)
         yield leader

@@ -91,24 +91,22 @@ async def test_registering_preserves_the_data_of_the_parent(zk: Client) -> None:
         assert (await zk.get("/brokers/ids"))[0] == b"a note"
 
 
-async def test_settle_warns_once_if_caught_up_is_omitted(
-    zk: Client, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_settle_requires_caught_up(zk: Client) -> None:
     async def control(term: Term) -> None:
-        await Topics(zk).settle(term, {1}, caught_up=())
-        assert not caplog.messages
-        await Topics(zk).settle(term, {1})
-        await Topics(zk).settle(term, {1})
+        await Topics(zk).create("orders", {0: [1]})
+        with pytest.raises(TypeError, match=r"pass caught_up=\(\) if .* or caught_up=live if"):
+            await Topics(zk).settle(term, {1})
+        assert await Topics(zk).state(ORDERS) is None
+        assert (await Topics(zk).settle(term, {1}, caught_up=()))[ORDERS].leader == 1
 
     await BrokerRegistry(zk).run_controller(1, control)
-    assert ["caught_up" in message for message in caplog.messages] == [True]
 
 
-async def test_settle_without_caught_up_makes_no_unclean_election(zk: Client) -> None:
+async def test_caught_up_causes_no_unclean_election(zk: Client) -> None:
     async def control(term: Term) -> None:
         await Topics(zk).create("orders", {0: [1, 2]})
-        await Topics(zk).settle(term, {1})
-        assert (await Topics(zk).settle(term, {2}))[ORDERS].leader == NO_LEADER
+        await Topics(zk).settle(term, {1}, caught_up={1})
+        assert (await Topics(zk).settle(term, {2}, caught_up={2}))[ORDERS].leader == NO_LEADER
 
     await BrokerRegistry(zk).run_controller(1, control)
 

@@ -264,6 +264,16 @@ async def test_a_tracker_cannot_follow_a_change_of_the_isr(zk):
                 pass
 
 
+async def test_a_tracker_requires_a_disk_id(zk):
+    async with leading(zk, disk_id=None) as leader:
+        await elect(zk, 1, 0)
+        grant = await leader.grant(1)
+        with pytest.raises(RuntimeError, match=r"pass disk_id to register\(\)"):
+            async with grant.track_followers(0):
+                pass
+        assert (await grant.change_isr(remove=[2])).isr == (1,)
+
+
 async def test_invalid_arguments_are_refused_and_change_nothing(zk):
     async with granted(zk) as (grant, follower):
         for name, value in [("length", -1), ("max_lag", 0), ("max_lag", math.nan), ("min_in_sync", 0)]:

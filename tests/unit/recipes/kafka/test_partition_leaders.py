@@ -37,25 +37,25 @@ async def test_partitions_lose_their_leaders_and_get_them_back(zk: Client) -> No
     topics = Topics(zk, chroot="/kafka")
 
     async def control(term: Term) -> None:
-        assert await topics.settle(term, live={1}) == {}
+        assert await topics.settle(term, live={1}, caught_up={1}) == {}
         await topics.create("orders", assign([1, 2, 3], partitions=3, replication=2))
         assert await topics.assignments() == dict(zip(ORDERS, [(1, 2), (2, 3), (3, 1)], strict=True))
         assert await topics.state(ORDERS[0]) is None
-        changed = await topics.settle(term, live={1, 2, 3})
+        changed = await topics.settle(term, live={1, 2, 3}, caught_up={1, 2, 3})
         assert changed == {
             ORDERS[0]: PartitionState(1, 0, 1, (1, 2)),
             ORDERS[1]: PartitionState(2, 0, 1, (2, 3)),
             ORDERS[2]: PartitionState(3, 0, 1, (3, 1)),
         }
-        assert await topics.settle(term, live={1, 2, 3}) == {}
-        changed = await topics.settle(term, live={1, 3})
+        assert await topics.settle(term, live={1, 2, 3}, caught_up={1, 2, 3}) == {}
+        changed = await topics.settle(term, live={1, 3}, caught_up={1, 3})
         assert changed == {
             ORDERS[0]: PartitionState(1, 1, 1, (1,)),
             ORDERS[1]: PartitionState(3, 1, 1, (3,)),
         }
         # They are back, but not in sync yet: nothing changes until they have caught up.
         assert await topics.settle(term, live={1, 2, 3}, caught_up={1, 3}) == {}
-        await topics.settle(term, live={1, 2, 3})
+        await topics.settle(term, live={1, 2, 3}, caught_up={1, 2, 3})
         state = await topics.state(ORDERS[1])
         assert state is not None
         assert (state.leader, set(state.isr)) == (2, {2, 3})
@@ -79,12 +79,12 @@ async def test_a_state_of_a_later_controller_is_not_overwritten(zk: Client, has_
         if terms > 1:
             return
         await topics.create("orders", {0: [1, 2]})
-        await topics.settle(term, live={1, 2})
+        await topics.settle(term, live={1, 2}, caught_up={1, 2})
         later = b'{"version":1,"leader":2,"leader_epoch":9,"controller_epoch":7,"isr":[2]}'
         await zk.set("/brokers/topics/orders/partitions/0/state", later)
         if has_successor:
             await zk.set("/controller_epoch", b"7")
-        await topics.settle(term, live={1, 2})
+        await topics.settle(term, live={1, 2}, caught_up={1, 2})
 
     await BrokerRegistry(zk).run_controller(1, control)
     assert terms == (2 if has_successor else 1)
@@ -101,7 +101,7 @@ async def test_after_a_lost_reply_the_state_is_decided_again(hosts: str) -> None
             await topics.create("orders", {0: [1, 2]})
             await zk.ensure_path("/brokers/topics/orders/partitions/0")
             proxy.swallow_reply(Op.MULTI)
-            await topics.settle(term, live={1, 2})
+            await topics.settle(term, live={1, 2}, caught_up={1, 2})
             assert proxy.lost.is_set()
 
         await BrokerRegistry(zk).run_controller(1, control)
@@ -137,7 +137,7 @@ async def test_a_leaders_concurrent_change_is_not_overwritten(
 ) -> None:
     async def control(term: Term) -> None:
         await Topics(zk).create("orders", {n: [1, 2, 3] for n in range(partitions)})
-        await Topics(client).settle(term, live={1, 2})
+        await Topics(client).settle(term, live={1, 2}, caught_up={1, 2})
         changed = await overtaken(
             proxy,
             lambda: Topics(client).settle(term, live=iter([1, 3]), caught_up=()),
@@ -178,7 +178,9 @@ async def test_a_topic_that_is_being_deleted_gets_no_new_znodes(hosts: str, zk: 
     async def control(term: Term) -> None:
         await Topics(zk).create("orders", {0: [1], 1: [1]})
         delete = partial(zk.delete_recursive, "/brokers/topics/orders")
-        assert await overtaken(proxy, lambda: Topics(client).settle(term, live={1}), delete) == {}
+        assert (
+            await overtaken(proxy, lambda: Topics(client).settle(term, live={1}, caught_up={1}), delete) == {}
+        )
 
     async with proxied(hosts) as (proxy, client):
         await BrokerRegistry(client).run_controller(1, control)
@@ -191,7 +193,7 @@ async def test_settle_notices_a_restart(zk: Client) -> None:
     async def control(term: Term) -> None:
         async with broker(zk, 1):
             await topics.create("orders", {0: [1, 2]})
-            await topics.settle(term, live={1, 2})
+            await topics.settle(term, live={1, 2}, caught_up={1, 2})
         async with broker(zk, 1):
             changed = await topics.settle(term, live={1, 2}, caught_up=())
         assert changed == {ORDERS[0]: PartitionState(2, 1, 1, (2,))}

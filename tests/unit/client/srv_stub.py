@@ -11,4 +11,4 @@ def stub_srv_lookups(monkeypatch, resolve):
     resolver = dns.asyncresolver.Resolver(configure=False)
     resolver.domain = dns.name.root
     resolver.resolve = resolve
-    monkeypatch.setattr(dns.asyncresolver, "Resolver", lambda: resolver)
+    monkeypatch.setattr(dns.asyncresolver, "default_resolver", resolver)

@@ -13,6 +13,7 @@ from typing import Final
 
 from coord import ACL, Client, InvalidACL, NoAuth, NodeExists, NoNode, NotReadOnly, Perms
 from coord.client.observer import expecting
+from coord.client.protocol.requests import CreateOptions
 from coord.internal.retry import Retry, idempotent
 from coord.wire.paths import ROOT, parent_of
 
@@ -30,8 +31,7 @@ async def ensure_own_path(zk: Client, recipe: str, path: str, acl: Sequence[ACL]
     if acl is None:
         await zk.ensure_path(path)
     elif not (flaw := _flaw_of(acl, recipe)):
-        # A client cannot name the ancestors of its chroot, so it cannot give them another ACL.
-        await (zk.ensure_chroot(acl=acl) if path == ROOT else ensure_znode(zk, path, acl))
+        await (_ensure_chroot(zk, acl) if path == ROOT else ensure_znode(zk, path, acl))
     elif zk.default_acl is not None:
         await zk.ensure_path(path)
     elif await zk.exists(path, linearizable=True) is None:
@@ -57,6 +57,12 @@ async def ensure_znode(zk: Client, path: str, acl: Sequence[ACL] | None) -> None
                 if await zk.exists(path) is None:
                     raise
                 return
+
+
+async def _ensure_chroot(zk: Client, acl: Sequence[ACL]) -> None:
+    """Like `ensure_znode` for the root. No public method can name the ancestors of a chroot."""
+    await zk._ensure(parent_of(zk.chroot), CreateOptions())
+    await zk.ensure_chroot(acl=acl)
 
 
 def _flaw_of(acl: Sequence[ACL], recipe: str) -> str:

@@ -82,6 +82,12 @@ async def test_a_new_path_that_is_the_chroot_gets_the_acl(hosts, block, chroot):
 
 
 @every_recipe
+async def test_the_ancestors_of_a_new_chroot_stay_open_for_others(hosts, zk, block):
+    async with connect(f"{hosts}/teams/billing") as team, block(team, "/", TEAM_ACL):
+        await zk.create("/teams/search")
+
+
+@every_recipe
 @every_unsuitable_acl
 async def test_an_acl_that_would_lock_others_out_is_refused(hosts, zk, block, acl):
     async with connect(hosts) as team:

@@ -248,6 +248,46 @@ def test_by_default_no_task_of_such_a_function_takes_the_request_for_an_empty_qu
     assert service.drain() == {"b": 1}
 
 
+@pytest.mark.parametrize("end", ["item", "loss"])
+def test_by_default_a_timeout_around_such_a_take_does_not_report_an_empty_queue(service, scene, end):
+    timeouts = []
+
+    async def function(grant):
+        await service.with_tasks(partial(service.take, 2), poll)
+
+    async def poll():
+        await service.sleep(0.5)
+        if service.is_trio:
+            with trio.CancelScope() as timeout:
+                timeouts.append(partial(scene.call, timeout.cancel))
+                await service.take()
+        else:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(None) as timeout:
+                    timeouts.append(
+                        partial(asyncio.get_running_loop().call_soon_threadsafe, timeout.reschedule, 0)
+                    )
+                    await service.take()
+        service.events.append("the batch is finished")
+
+    service.put(b"a")
+    service.start(function, grace=None)
+    service.advance(1)
+    service.request()
+    service.put(b"b")
+    timeouts[0]()
+    service.settle()
+    if end == "item":
+        service.advance(1.5)
+        service.assert_ends("cancelled")
+        assert "the batch is finished" not in service.events
+        assert service.drain() == {"b": 1}
+    else:  # the wait must not delay a loss
+        scene.portal.call(scene.world.zk.delete, service.grants[0].path)
+        service.wait(lambda: service.endings)
+        assert service.drain() == {"a": 2, "b": 1}
+
+
 @pytest.mark.parametrize("items", [[], [b"a", b"b"]], ids=["idle", "busy"])
 def test_by_default_such_a_function_is_cancelled_in_the_run_of_a_queue(service, items):
     async def work(item):

@@ -9,6 +9,7 @@ import trio
 
 from coord.recipes.base.timeouts import WaitLimit
 from coord.wire.records import Op
+from recipes import Once
 from tests.unit.client.scripted import client_of, open_scripted
 
 
@@ -89,3 +90,12 @@ async def test_the_idle_time_before_a_request_is_not_silence(autojump_clock):
             async with one_second(zk):
                 await trio.sleep(1.2)
                 await zk.get("/a")
+
+
+async def test_a_named_turn_blames_a_silent_server(autojump_clock):
+    async with open_scripted() as server, client_of(server) as zk:
+        await zk.get("/a")
+        server.unanswered.update([Op.SYNC, Op.GET_DATA])
+        with pytest.raises(trio.TooSlowError, match="does not answer"):
+            async with Once(zk, "/jobs/report").turn("today", timeout=1):
+                pytest.fail("the block ran")

@@ -6,9 +6,6 @@ import math
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from functools import partial
-from typing import Final
-
-import trio
 
 from coord import Client
 from coord.internal.proxy_markers import returns_grant
@@ -21,9 +18,6 @@ from coord.recipes.base.queued_recipe import DEFAULT_TIMEOUT, OnLoss, check_opti
 from coord.recipes.base.release import release_znode
 from coord.recipes.errors import LockLost
 from coord.recipes.lock import MultiLock
-
-FIRST_WAIT_SECONDS: Final = 2.0
-"""How long a call holds its first lock while it waits for the second. Each further round doubles this."""
 
 
 class LockPair(MultiLock):
@@ -41,41 +35,27 @@ class LockPair(MultiLock):
         hold_at_most: Duration = math.inf,
     ) -> AsyncIterator[tuple[Grant, ...]]:
         """Hold both locks during the block. One timeout covers both waits, and `hold_at_most` starts when
-        both locks are held.
-
-        The call queues again if it loses the first lock before then. It also does so after a long wait for
-        the second one, whose holder may be waiting for the first.
-        """
+        both locks are held. If the first lock is lost before then, the call queues again."""
         first, second = self._in_order
         hold_at_most = checked_seconds(hold_at_most, "hold_at_most")
         check_options(on_loss=on_loss, hold_at_most=hold_at_most)
         timeout = first._start_wait(wait, timeout).as_timeout()
-        wait_seconds = FIRST_WAIT_SECONDS
         has_begun = False
         while not has_begun:
             outer = None
             try:
-                with trio.CancelScope() as second_wait:
-                    async with first.acquire(timeout=timeout, on_loss=on_loss) as outer:
-                        second_wait.relative_deadline = wait_seconds
-                        async with (
-                            second.acquire(
-                                timeout=timeout, on_loss=on_loss, hold_at_most=hold_at_most
-                            ) as inner,
-                            _release_if_overdue(first._zk, outer, hold_at_most),
-                        ):
-                            second_wait.deadline = math.inf
-                            await trio.lowlevel.checkpoint_if_cancelled()
-                            outer.ensure()
-                            has_begun = True
-                            yield outer, inner
-                wait_seconds *= 2
+                async with (
+                    first.acquire(timeout=timeout, on_loss=on_loss) as outer,
+                    second.acquire(timeout=timeout, on_loss=on_loss, hold_at_most=hold_at_most) as inner,
+                    _release_if_overdue(first._zk, outer, hold_at_most),
+                ):
+                    outer.ensure()  # a lost lock cancels this task only at its next await
+                    has_begun = True
+                    yield outer, inner
             except LockLost as error:
-                if outer is None or not outer.lost:
-                    raise
-                if has_begun and inner.lost and error.path == outer.path:  # only `inner` knows the hold limit
-                    raise inner.loss() from error
-                if has_begun:
+                if has_begun and inner.lost and outer is not None and error.path == outer.path:
+                    raise inner.loss() from error  # only its reason names the hold limit
+                if has_begun or outer is None or not outer.lost:
                     raise
 
 

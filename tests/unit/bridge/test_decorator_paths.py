@@ -12,7 +12,6 @@ import trio
 import coord
 import recipes
 from coord import aio, blocking, limits
-from coord.recipes.decorators.lock_pair import FIRST_WAIT_SECONDS
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 ENCODED = "/users/R%26D"
@@ -131,33 +130,6 @@ def test_both_waits_share_one_timeout(start, world, other):
         assert locked_paths(other) == {PLAIN}
 
 
-def test_a_call_does_not_deadlock_with_a_block_that_takes_the_paths_in_the_other_order(start, world, other):
-    helper = blocking.with_lock(other, "/users/{name}", reentrant=True)(lambda name: locked_paths(other))
-    with ThreadPoolExecutor() as pool, blocking.Lock(other, PLAIN):
-        call = start()
-        wait_for_waiter(other, PLAIN)
-        nested = pool.submit(helper, "R&D")
-        wait_for_waiter(other, ENCODED)
-        world.pass_time(FIRST_WAIT_SECONDS + 0.5)
-        assert nested.result(WAIT_SECONDS) == {ENCODED, PLAIN}
-        assert not call.done()
-    assert call.result(WAIT_SECONDS) == "done"
-
-
-def test_a_call_keeps_its_place_longer_in_each_round_so_that_it_cannot_starve(start, world, other):
-    def waiters():
-        return [contender.path for contender in contenders(other, PLAIN)[1:]]
-
-    with blocking.Lock(other, PLAIN):
-        call = start()
-        first = wait_until(waiters)
-        world.pass_time(1.5 * FIRST_WAIT_SECONDS)
-        second = wait_until(lambda: waiters() != first and waiters())
-        world.pass_time(1.5 * FIRST_WAIT_SECONDS)
-        assert waiters() == second
-    assert call.result(WAIT_SECONDS) == "done"
-
-
 @pytest.mark.parametrize("on_loss", ["raise", "move_on"])
 def test_a_call_that_loses_one_path_while_it_waits_for_the_other_queues_again(start, other, on_loss):
     with blocking.Lock(other, PLAIN):
@@ -190,7 +162,7 @@ def test_the_wait_for_the_second_path_does_not_count_as_holding(start, world, ot
         call = start(lambda: contenders(other, ENCODED), hold_at_most=0.5)
         wait_for_waiter(other, PLAIN)
         holders = contenders(other, ENCODED)
-        world.pass_time(FIRST_WAIT_SECONDS / 2)
+        world.pass_time(3)
     assert call.result(WAIT_SECONDS) == holders
 
 

@@ -111,6 +111,8 @@ Servers:
                         restore FILE zoo.cfg
   inspect               Show and verify the contents of a server's data files or
                         of a backup.
+  prune                 Delete the old files of a log archive: coord prune
+                        ARCHIVE --days 30
   migrate               Migrate the data of Apache ZooKeeper: coord migrate
                         DATADIR zoo.cfg
   salvage               Recover the readable data from a server's damaged disk:

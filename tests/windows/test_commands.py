@@ -80,6 +80,7 @@ COMMANDS = [
     ("console --port 0", None, "http://127.0.0.1"),
     ("backup saved", 0, "znodes"),
     ("inspect saved", 0, "znodes"),
+    ("prune saved --days 30", 1, "expected a log archive"),
     ("restore saved copy.cfg", 0, "restored"),
     ("salvage copy.cfg", 0, "Nothing was changed"),
     ("serve copy.cfg", None, "serving clients"),

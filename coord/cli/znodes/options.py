@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -210,9 +209,7 @@ def get_acl(**options: Any) -> Job:
     "-v", "version", type=VERSION, default=-1, help="Fail unless the ACL has this version (-1 matches any)."
 )
 @click.option("-R", "recursive", is_flag=True, help="Also replace the ACLs of all descendants.")
-@click.option(
-    "--force", is_flag=True, help="Allow -R / on a terminal even if it would overwrite custom ACLs."
-)
+@click.option("--force", is_flag=True, help="Allow -R / even if it would overwrite custom ACLs.")
 @path_argument
 @click.argument("acl", callback=parse_acl_option)
 def set_acl(*, recursive: bool, force: bool, **options: Any) -> Job:
@@ -222,7 +219,6 @@ def set_acl(*, recursive: bool, force: bool, **options: Any) -> Job:
     write, admin. ACLs are not inherited: a new znode is open to everyone unless it is given its own ACL.
     """
     if recursive:
-        force = force or not sys.stdin.isatty()  # existing scripts must keep working without --force
         return long_running(writing(with_client(subtrees.set_all_acls, force=force, **options)))
     return writing(with_client(commands.set_acl, **options))
 

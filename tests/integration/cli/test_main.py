@@ -146,13 +146,21 @@ def test_recursive_commands_cover_the_whole_subtree(ok: Coord) -> None:
 
 
 @pytest.mark.slow
-def test_a_script_may_replace_all_acls_without_force(capsys: pytest.CaptureFixture[str]) -> None:
-    """On a terminal it is refused, since the ACLs of others are lost."""
+def test_a_script_needs_force_to_replace_custom_acls(capsys: pytest.CaptureFixture[str]) -> None:
     with server_in_thread(super_digest="super:lK75jTNcA+U9vtVEw5vB51mj/w4=") as server:
-        me = ["--server", server.connect_string, "--auth", "digest:super:secret"]
-        for line in ("create /app mine world:anyone:cra", "setAcl -R / world:anyone:r", "getAcl /app"):
-            assert main([*me, *line.split()]) == 0
-    assert capsys.readouterr().out == "/app\n'world,'anyone\n: r\n"
+
+        def run(line: str) -> int:
+            return main(["--server", server.connect_string, "--auth", "digest:super:secret", *line.split()])
+
+        assert run("setAcl -R / world:anyone:r") == 0
+        assert run("create /app mine world:anyone:cra") == 0
+        assert run("setAcl -R / world:anyone:r") != 0
+        assert "such as /app; use --force" in capsys.readouterr().err
+        assert run("getAcl /app") == 0
+        assert capsys.readouterr().out == "'world,'anyone\n: cra\n"
+        assert run("setAcl -R --force / world:anyone:r") == 0
+        assert run("getAcl /app") == 0
+        assert capsys.readouterr().out == "'world,'anyone\n: r\n"
 
 
 @pytest.mark.slow

@@ -29,6 +29,7 @@ from coord.config import Config
 from coord.config.settings import AdminSettings, MetricsSettings
 from coord.errors import how_to_install
 from coord.operating.admin.app import admin_app, metrics_app
+from coord.operating.admin.commands import COMMANDS
 from coord.operating.admin.origins import why_changes_are_refused, why_refused
 from coord.operating.admin.ports import run_admin_ports
 from coord.operating.admin.snapshot import SnapshotCommand, reaches_client_port
@@ -215,6 +216,74 @@ async def test_browsers_under_foreign_names_read_nothing() -> None:
             assert (await program.get(path, headers=browser)).status_code == 403
             own = {**browser, "host": "zk1.example.org:8080"}
             assert (await program.get(path, headers=own)).status_code == 200
+
+
+PRIVATE_COMMANDS = {
+    "connections": "cons",
+    "connection_stat_reset": "crst",
+    "dump": "dump",
+    "set_trace_mask": "stmk",
+    "stat_reset": "srst",
+    "stats": "stat",
+    "watches": "wchc",
+    "watches_by_path": "wchp",
+}
+OTHER_HOST = "192.0.2.7"
+
+
+def caller_at(address: str, config: Config) -> httpx2.AsyncClient:
+    """Return a client that calls the application directly, and that seems to be at `address`."""
+    app = admin_app(ADMIN, lambda: FakeView(config), only_local=False)
+    transport = httpx2.ASGITransport(app, client=(address, 50000))
+    return httpx2.AsyncClient(transport=transport, base_url="http://zk1:8080")
+
+
+@pytest.mark.parametrize(("name", "word"), PRIVATE_COMMANDS.items())
+async def test_another_host_needs_the_word_of_a_private_command(name: str, word: str) -> None:
+    other_words = frozenset(PRIVATE_COMMANDS.values()) - {word}
+    for url in f"/commands/{name}", f"/commands/{word}":
+        async with caller_at(OTHER_HOST, Config(four_letter_whitelist=other_words)) as caller:
+            refusal = await caller.get(url)
+            assert refusal.status_code == 403
+            assert refusal.json().keys() == {"command", "error"}
+            assert f"add {word} to 4lw.commands.whitelist" in refusal.json()["error"]
+        for allowed in word, "*":
+            async with caller_at(OTHER_HOST, Config(four_letter_whitelist=frozenset({allowed}))) as caller:
+                assert (await caller.get(url)).status_code == 200
+
+
+async def test_another_host_may_use_the_probes_the_metrics_and_all_other_commands() -> None:
+    names = {command.names[0] for command in COMMANDS.values()} - PRIVATE_COMMANDS.keys()
+    async with caller_at(OTHER_HOST, Config()) as caller:
+        for url in "/live", "/ready", "/metrics", *(f"/commands/{name}" for name in names):
+            assert (await caller.get(url)).status_code == 200, url
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
+async def test_a_local_caller_may_use_private_commands_unless_it_is_a_proxy(address: str) -> None:
+    async with caller_at(address, Config()) as caller:
+        for name in PRIVATE_COMMANDS:
+            assert (await caller.get(f"/commands/{name}")).status_code == 200
+        forwarded = await caller.get("/commands/dump", headers={"x-forwarded-for": OTHER_HOST})
+        assert forwarded.status_code == 403
+
+
+@pytest.mark.parametrize(("client_auth", "status"), [(ClientAuth.NEED, 200), (ClientAuth.NONE, 403)])
+async def test_a_verified_certificate_permits_private_commands(
+    caplog: pytest.LogCaptureFixture, tmp_path: Path, client_auth: ClientAuth, status: int
+) -> None:
+    authority = Authority(tmp_path)
+    tls = authority.server_settings(HOST, client_auth=client_auth)
+    config = Config(admin_enable_server=True, admin=AdminSettings(port=0, tls=tls, https_only=True))
+    context = ssl.create_default_context(cafile=authority.file)
+    context.load_cert_chain(authority.issue(common_name="ann"))
+    async with (
+        opened(caplog, config, FakeView(config)) as port,
+        httpx2.AsyncClient(verify=context, trust_env=False, timeout=WAIT_SECONDS) as caller,
+    ):
+        forwarded = {"x-forwarded-for": OTHER_HOST}
+        reply = await caller.get(f"https://{port.address}/commands/dump", headers=forwarded)
+        assert reply.status_code == status
 
 
 async def test_the_console_is_opened_for_its_first_visitor(caplog: pytest.LogCaptureFixture) -> None:

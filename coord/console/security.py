@@ -1,4 +1,4 @@
-"""ASGI middleware that protects the web console against cross-site requests and script injection.
+"""ASGI middleware that protects the web console against other sites, script injection and local users.
 
 - The Host header must be the address that received the request, localhost, or a name that the operator
   allows. Otherwise another site could point its own name at this address and read the responses (DNS
@@ -7,15 +7,19 @@
   and a JSON content type (CSRF protection).
 - The content security policy forbids loading anything from other sites. It also requires Trusted Types, so
   browsers that support them refuse to parse a string as markup.
+- Every user of a machine can reach a port on loopback, so `at_random_path` makes the URL itself a secret.
 """
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Collection, Mapping
 from typing import Final
 from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers, MutableHeaders
+from starlette.responses import PlainTextResponse
+from starlette.routing import Mount, Router
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from coord.console.errors import ApiError
@@ -77,6 +81,13 @@ class SecurityMiddleware:
             await api_error.response()(scope, receive, send_with_headers)
             return
         await self._app(scope, receive, send_with_headers)
+
+
+def at_random_path(app: ASGIApp) -> tuple[str, ASGIApp]:
+    """Return a path that nobody can guess, and an application that serves `app` only below that path."""
+    path = f"/{secrets.token_hex(16)}"
+    hint = "this console's URL changes at each start; open the URL that `coord console` has printed\n"
+    return path, Router([Mount(path, app)], default=PlainTextResponse(hint, 403))
 
 
 def check_request(method: str, path: str, headers: Mapping[str, str], names: Collection[str]) -> None:

@@ -21,7 +21,7 @@ x-member: &member
 x-environment: &environment
   # The lines have no ";2181". Clients such as Curator would switch to zk1:2181, which the host cannot resolve.
   ZOO_SERVERS: server.1=zk1:2888:3888 server.2=zk2:2888:3888 server.3=zk3:2888:3888
-  ZOO_4LW_COMMANDS_WHITELIST: srvr,mntr,ruok,isro,ydld
+  ZOO_4LW_COMMANDS_WHITELIST: srvr,mntr,ruok,isro
   # Only the superuser may reconfigure the ensemble. To define one, add DigestAuthenticationProvider.superDigest=super:DIGEST.
   ZOO_CFG_EXTRA: memberSecretFile=/run/secrets/members reconfigEnabled=true
 

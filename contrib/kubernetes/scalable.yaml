@@ -23,7 +23,7 @@ data:
     # Behind a sidecar or a load balancer, all clients have one address, so this is a member's total.
     maxClientCnxns=2000
     memberSecretFile=/members/secret
-    4lw.commands.whitelist=srvr,mntr,ruok,isro,ydld
+    4lw.commands.whitelist=srvr,mntr,ruok,isro
     admin.serverPort=8080
     admin.serverAddress=0.0.0.0
 ---

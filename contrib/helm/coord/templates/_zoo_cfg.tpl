@@ -3,7 +3,9 @@
 tickTime=2000
 dataDir=/data
 memberSecretFile=/members/secret
-4lw.commands.whitelist=srvr,mntr,ruok,isro,ydld
+{{- if not (join "\n" .Values.extraConfig | regexMatch `(?m)^4lw\.commands\.whitelist=`) }}
+4lw.commands.whitelist=srvr,mntr,ruok,isro
+{{- end }}
 admin.serverPort=8080
 admin.serverAddress=0.0.0.0
 reconfigEnabled=true

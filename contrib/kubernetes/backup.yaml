@@ -1,7 +1,7 @@
 # A daily backup of the ensemble of coord.yaml or scalable.yaml, which is kept for two weeks. Set the name of your image, then:
 #   kubectl apply -f contrib/kubernetes/backup.yaml
 # If ACLs protect any znode, the job needs the superuser:
-#   kubectl create secret generic coord-backup --from-literal=auth=digest:super:PASSWORD
+#   printf digest:super:%s "$(cat super-password)" | kubectl create secret generic coord-backup --from-file=auth=/dev/stdin
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,5 +1,5 @@
 # Three members, each on a machine of its own. Set the name of your image (contrib/container), then:
-#   kubectl create secret generic coord-members --from-literal=secret="$(head -c 24 /dev/urandom | base64)"
+#   head -c 24 /dev/urandom | base64 | kubectl create secret generic coord-members --from-file=secret=/dev/stdin
 #   kubectl apply -f contrib/kubernetes/coord.yaml
 #   kubectl rollout status statefulset/coord
 # Give programs the name of each member, so that they keep their locks if a node dies:

@@ -1,5 +1,5 @@
 # One to seven members, as many as the StatefulSet has replicas. Set the name of your image (contrib/container), then:
-#   kubectl create secret generic coord-members --from-literal=secret="$(head -c 24 /dev/urandom | base64)"
+#   head -c 24 /dev/urandom | base64 | kubectl create secret generic coord-members --from-file=secret=/dev/stdin
 #   kubectl apply -f contrib/kubernetes/scalable.yaml
 #   kubectl scale statefulset/coord --replicas=3
 #   until kubectl exec coord-0 -- coord init --expect 3 /conf/zoo.cfg; do sleep 2; done

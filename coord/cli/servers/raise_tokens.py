@@ -14,8 +14,7 @@ from coord.wire.records import QuickDataclass
 
 _NO_AUTH: Final = (
     "only the super user may do this, unless the ACL of /zookeeper/config allows others: pass its "
-    "certificate with --tls-cert, or put --auth digest:super:PASSWORD before the command's name. If there is "
-    "no super user, "
+    "certificate with --tls-cert, or set COORD_AUTH=digest:super:PASSWORD. If there is no super user, "
 )
 _SUPER_DIGEST: Final = "DigestAuthenticationProvider.superDigest"
 _NEXT_STEPS: Final = (

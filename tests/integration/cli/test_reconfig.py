@@ -129,7 +129,7 @@ def test_zkclis_spellings_and_its_watch_in_one_session(run: Callable[[str], Ran]
 @pytest.mark.parametrize(
     ("line", "code", "remedy"),
     [
-        ("reconfig --remove 7", 4, "--auth digest:super:PASSWORD"),
+        ("reconfig --remove 7", 4, "COORD_AUTH=digest:super:PASSWORD"),
         (f"{SUPER} reconfig --add 'server.2=a:1:2;3'", 1, "start the new servers first"),
         (f"{SUPER} reconfig --add server.2=a:1:2", 2, "needs a client address"),
         (f"{SUPER} reconfig --remove 1", 2, "voters must remain"),

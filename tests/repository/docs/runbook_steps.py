@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from tests.repository.docs.documents import ROOT, Block, blocks
 
 TEXT = (ROOT / "docs" / "howto" / "recovery.md").read_text(encoding="utf-8")
-REPEATABLE = re.compile(r"coord --server .* (members$|config$|reconfig |get |set )|journalctl ")
+REPEATABLE = re.compile(
+    r"(COORD_AUTH=\S+ )?coord --server .* (members$|config$|reconfig |get |set )|journalctl "
+)
 """Commands that an operator repeats until they show the expected result."""
 
 

@@ -35,7 +35,7 @@ ADD_SUPERUSER_LINE = (
     'echo "DigestAuthenticationProvider.superDigest=super:'
     '$(printf super:PASSWORD | openssl sha1 -binary | base64)" >> /etc/coord/zoo.cfg'
 )
-RECONFIG = "coord --server zk1 --auth digest:super:PASSWORD reconfig"
+RECONFIG = "COORD_AUTH=digest:super:PASSWORD coord --server zk1 reconfig"
 AHEAD_OF_THE_CLOCK = 1 << 62
 """A token that a restore grants in 2043."""
 
@@ -143,7 +143,7 @@ def define_superuser(drill: Drill) -> None:
         status, printed = drill.site.run(drill.zk1, f"coord --server zk1 {attempt}")
         assert status != 0, printed
     drill.check_healthy(PRODUCTION, "17")
-    drill.type(f"coord --server zk1 --auth digest:super:PASSWORD raise-tokens --above {1000 << 32}")
+    drill.type(f"COORD_AUTH=digest:super:PASSWORD coord --server zk1 raise-tokens --above {1000 << 32}")
 
 
 def lose_zk2_and_install_zk4(drill: Drill) -> None:
@@ -244,7 +244,7 @@ def split_brain(drill: Drill) -> None:
     (zk1.directory / "old").rename(zk1.directory / "var")
     zk1.start()
     drill.type("coord --server zk1 --timeout 60 create /refunds 3")
-    drill.type(f"coord --server zk1 --auth digest:super:PASSWORD raise-tokens --above {1000 << 32}")
+    drill.type(f"COORD_AUTH=digest:super:PASSWORD coord --server zk1 raise-tokens --above {1000 << 32}")
     token = drill.next_token()
     for machine in others:
         machine.start()
@@ -258,7 +258,9 @@ def split_brain(drill: Drill) -> None:
 def restore_from_backup(drill: Drill) -> None:
     drill.type("coord --server zk1 backup /backup/monday")
     drill.type("coord --server zk1 delete /orders")
-    drill.type(f"coord --server zk1 --auth digest:super:PASSWORD raise-tokens --above {AHEAD_OF_THE_CLOCK}")
+    drill.type(
+        f"COORD_AUTH=digest:super:PASSWORD coord --server zk1 raise-tokens --above {AHEAD_OF_THE_CLOCK}"
+    )
     token = drill.next_token()
     drill.follow(RESTORE)
     drill.check_healthy(PRODUCTION, "17")

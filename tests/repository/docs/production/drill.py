@@ -306,7 +306,7 @@ class Drill:
 
     def reuse_a_removed_id(self) -> None:
         """Follow "Reusing a member's id" in membership.md, but only after the log has named the remedy."""
-        reconfig = "coord --server zk1 --auth digest:super:PASSWORD reconfig"
+        reconfig = "COORD_AUTH=digest:super:PASSWORD coord --server zk1 reconfig"
         self.type(f"{reconfig} --remove 3")
         self.machines["zk6"].lose()
         self.add_machine("zk7", 3)

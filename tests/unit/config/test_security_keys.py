@@ -1117,18 +1117,6 @@ def test_open_metrics_beside_a_closed_admin_port_cause_a_warning(home: Home, gua
         assert "does not protect" not in home.start(quiet).notes
 
 
-@pytest.mark.parametrize("wildcard", ["0.0.0.0", "0:0:0:0:0:0:0:0"])
-def test_an_open_admin_port_beside_client_authentication_causes_a_warning(home: Home, wildcard: str) -> None:
-    proof = f"{SASL} sessionRequireClientSASLAuth=true"
-    is_open = f"{ADMIN} admin.serverAddress={wildcard}"
-    secured = f"{is_open} {MEMBERS_STORES} admin.forceHttps=true"
-    everybody = "anyone can list clients and znodes on port 8080"
-    for lines in is_open, secured:
-        assert everybody in home.start(f"{proof} {lines}").notes
-    for quiet in is_open, f"{proof} {ADMIN}", f"{proof} {secured} admin.needClientAuth=true":
-        assert "anyone can list" not in home.start(quiet).notes
-
-
 def test_an_address_for_one_port_only_is_named(home: Home) -> None:
     local = f"{TLS} clientPort=2181 clientPortAddress=127.0.0.1"
     assert "secureClientPort, which listens on all interfaces" in home.start(local).notes

@@ -237,16 +237,21 @@ class Replay:
         `DataTree.updateQuotaStat` sets the usage of a quota, which both coord and ZooKeeper measure when they
         load a tree.
         """
-        config = self._rows[CONFIG]
-        config[_DATA] = b""
-        config[_MZXID] = config[_MTIME] = config[_VERSION] = 0
+        self._reset_config()
         for path, row in self._rows.items():
             if is_usage_znode(path):
                 row[_DATA] = _NO_USAGE
 
+    def _reset_config(self) -> None:
+        """Discard ZooKeeper's member list, but keep the znode's ACL, which decides who may reconfigure."""
+        config = self._rows[CONFIG]
+        config[_DATA] = b""
+        config[_MZXID] = config[_MTIME] = config[_VERSION] = 0
+
     def last_changes(self) -> Iterator[bytes]:
         """Yield the changes since the last call of `machine`, as the bodies of `Op.LAST_CHANGES` entries."""
-        paths = sorted(self.changed - {CONFIG})
+        self._reset_config()
+        paths = sorted(self.changed)
         deleted = [path for path in paths if path not in self._rows]
         rows: list[list[Any]] = []
         size = 0

@@ -8,13 +8,15 @@ import pytest
 
 from coord.errors import ProtocolError
 from coord.operating.takeover.replay import Replay, ZooKeeperHistory
+from coord.state.tree import CONFIG
 from coord.storage.zookeeper.snapshot import open_snapshot, write
 from coord.storage.zookeeper.transaction_log import LogEntry
 from coord.wire.jute import pack_int, pack_ustring
-from coord.wire.records import TTL_OWNER
+from coord.wire.records import TTL_OWNER, Op
 from tests.unit.takeover.test_remote_standby import SESSION, created
 
 DELETE, OPEN_SESSION, CLOSE_SESSION = 2, -10, -11
+SET_DATA, SET_ACL = 5, 7
 
 
 def test_created_and_deleted_znodes_need_no_memory() -> None:
@@ -43,6 +45,21 @@ def test_a_znode_that_was_deleted_and_came_again() -> None:
         history.add(created("/a", zxid + 1))
     history.add(LogEntry(SESSION, 0, 7, 0, DELETE, pack_ustring("/a")))
     assert replay.changed == {"/", "/a"}, "the snapshot has it"
+
+
+def test_the_last_changes_have_the_acl_of_the_config_but_not_its_data() -> None:
+    history = ZooKeeperHistory(Replay(None), 0)
+    machine = history.state().machine
+    acl = pack_int(1) + pack_int(31) + pack_ustring("ip") + pack_ustring("192.0.2.7")
+    members = pack_ustring("server.1=zk1:2888:3888")
+    history.add(LogEntry(SESSION, 0, 1, 0, SET_ACL, pack_ustring(CONFIG) + acl + pack_int(1)))
+    history.add(LogEntry(SESSION, 0, 2, 0, SET_DATA, pack_ustring(CONFIG) + members + pack_int(1)))
+    for body in history.last_changes():
+        assert machine.apply(3, 0, 0, Op.LAST_CHANGES, (), body)[0] == 0
+    config = machine.tree.nodes[CONFIG]
+    assert [entry.id.id for entry in config.acl.entries] == ["192.0.2.7"]
+    assert not config.data
+    assert machine.tree.fingerprint == history.state().machine.tree.fingerprint
 
 
 def test_a_request_that_zookeeper_could_not_decode_changes_nothing() -> None:

@@ -554,15 +554,18 @@ def test_a_jaas_file_has_the_section_that_counts(home: Home) -> None:
 
 
 @pytest.mark.parametrize("text", ["", f"// {USERS}\n"])
-def test_a_jaas_file_without_sections_counts_as_no_file(home: Home, text: str) -> None:
+def test_a_jaas_file_without_sections_is_refused_unless_an_option_names_it(home: Home, text: str) -> None:
     jaas = home.directory / "empty"
     jaas.write_text(text)
     setting = f"java.security.auth.login.config={jaas}"
     provider = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
-    for start in (home.start(setting), home.start(provider, f"-D{setting}")):
-        assert start.config is not None
-        assert start.config.sasl is None
-        assert f"{jaas} has no sections, so SASL authentication is disabled" in start.notes
+    for start in (home.start(setting), home.start(setting, f"-D{setting}")):
+        assert start.config is None
+        assert f"{jaas}: has no section Server; add it, or remove this setting" in start.notes
+    start = home.start(provider, f"-D{setting}")  # as in kazoo's test harness
+    assert start.config is not None
+    assert start.config.sasl is None
+    assert f"{jaas} has no sections, so SASL authentication is disabled" in start.notes
 
 
 @pytest.mark.parametrize(
@@ -582,7 +585,7 @@ def test_a_jaas_file_without_sections_does_not_satisfy_required_sasl(
 ) -> None:
     jaas = home.directory / "empty"
     jaas.touch()
-    start = home.start(f"java.security.auth.login.config={jaas} {lines}", options)
+    start = home.start(lines, f"-Djava.security.auth.login.config={jaas} {options}")
     assert start.config is None
     assert error in start.notes
 

@@ -36,10 +36,13 @@ def has_invalid_utf_8(text: str) -> bool:
 
 def decode_text(data: bytes, name: str) -> str:
     """Return the text of the file `name`, without a byte order mark. Bytes that are not UTF-8 are kept as
-    surrogates. Raises `ValueError` for UTF-16."""
-    if is_utf_16(data):
-        raise ValueError(f"{name}: {SAVE_AS_UTF_8}")
-    return data.removeprefix(codecs.BOM_UTF8).decode("utf-8", "surrogateescape")
+    surrogates. Raises `ValueError` for a NUL byte, which reveals UTF-16 even in a part of the file."""
+    if b"\0" in data:
+        raise ValueError(
+            f"{name}: expected UTF-8 text, got NUL bytes, as in the UTF-16 that PowerShell's > and >> write; "
+            "save the file as UTF-8 without them"
+        )
+    return data.decode("utf-8-sig", "surrogateescape")
 
 
 def compression_format(head: bytes) -> str:
@@ -48,7 +51,10 @@ def compression_format(head: bytes) -> str:
 
 
 def is_utf_16(head: bytes) -> bool:
-    """Whether a file is UTF-16, given its first three bytes. The byte order mark may be missing."""
+    """Whether a file is UTF-16, given its first three bytes. The byte order mark may be missing.
+
+    This only chooses the message about a file that may be binary. Read a text file with `decode_text`.
+    """
     if head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return True
     return [byte == 0 for byte in head[:3]] in ([False, True, False], [True, False, True])

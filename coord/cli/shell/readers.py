@@ -143,9 +143,7 @@ class ScriptReader(PlainReader):
         line, _, rest = bytes(self._buffer).partition(b"\n")
         self._buffer = bytearray(rest)
         self._number += 1
-        text = line.decode("utf-8", "surrogateescape")
-        if self._number == 1:
-            text = decode_text(line, "standard input")
+        text = decode_text(line, "standard input")
         if has_invalid_utf_8(text):
             self.print_error(f"{NOT_UTF_8}; using its bytes unchanged")
         return text

@@ -161,7 +161,9 @@ def test_a_file_that_an_editor_on_windows_has_saved(ok: Coord, refused: Refused,
     ok(f"multi -f {file}")
     assert (ok("get /saved"), ok("get /saved/b")) == ('{"a":1}\n', "C:\\temp\\\n")
     file.write_text(lines, "utf-16")
-    assert refused(f"multi -f {file}") == (2, f"{file}: this is UTF-16 text; save the file as UTF-8")
+    status, message = refused(f"multi -f {file}")
+    assert status == 2
+    assert message.startswith(f"{file}: expected UTF-8 text, got NUL bytes, as in the UTF-16")
 
 
 def test_a_transaction_leaves_the_commands_their_short_help(ok: Coord) -> None:

@@ -79,6 +79,14 @@ def test_lines_of_a_file_share_a_session(server: str, tmp_path: Path, run: Calla
 
 
 @pytest.mark.slow
+def test_a_script_ends_at_an_appended_utf_16_line(command: list[str]) -> None:
+    lines = b"create /plain\n" + "create /appended\r\n".encode("utf-16-le")
+    done = subprocess.run([*command, "shell"], input=lines, capture_output=True, timeout=WAIT_SECONDS)
+    assert (done.returncode, done.stdout) == (2, b"/plain\n")
+    assert b"standard input: expected UTF-8 text, got NUL bytes" in done.stderr
+
+
+@pytest.mark.slow
 def test_a_script_that_is_not_utf_8_is_taken_as_it_is_and_named(command: list[str], tmp_path: Path) -> None:
     (tmp_path / "together").write_bytes('set /old "Groß"'.encode("cp1252"))
     for words, place in (

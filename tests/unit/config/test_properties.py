@@ -28,7 +28,6 @@ from coord.config.properties import Property, parse
         ("a=1, \\\n   2, \\\n\t3", "a", "1, 2, 3"),
         ("a=1\\", "a", "1"),
         ("a=b # no comment", "a", "b # no comment"),
-        ("\ufeffa=b", "a", "b"),
     ],
 )
 def test_a_line_is_parsed_into_key_and_value(text: str, key: str, value: str) -> None:

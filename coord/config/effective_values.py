@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 
 from coord.config.keys import SECURITY_KEYS
-from coord.config.security_features import clients_must_authenticate, members_need_certificates
+from coord.config.security_features import clients_must_authenticate, members_must_authenticate
 from coord.config.settings import Config, demands_certificates
 
 
@@ -101,7 +101,7 @@ class EffectiveValues:
     @property
     def members_authenticate(self) -> bool:
         # --join does not start without a secret or certificates.
-        return self.joins or bool(self.config.member_secret) or members_need_certificates(self.config)
+        return self.joins or members_must_authenticate(self.config)
 
     @property
     def admin_has_tls(self) -> bool:

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 from coord.config.deferred_keys import JAAS_FILE
 from coord.config.effective_values import EffectiveValues, as_text
 from coord.config.keys import WHITELIST
+from coord.config.member_ports import has_unprotected_member_ports
 from coord.config.properties import parse
 from coord.config.security_features import clients_must_authenticate
 from coord.config.security_keys import (
@@ -193,6 +194,9 @@ class EffectiveSecurity:
             if config.tls is None or key.startswith("secureClientPort"):
                 yield from self._lines_for_tls_port(value if key == "secureClientPort" else "2281")
             yield from (*_missing_stores("ssl.", config.tls), (key, value))
+            client_auth = value if key == "ssl.clientAuth" else self._in_file.get("ssl.clientAuth", "need")
+            if client_auth.lower() == "need":
+                yield from self._lines_for_member_ports()
         elif key in ("admin.needClientAuth", "admin.forceHttps", "admin.portUnification"):
             yield key, value
             if key == "admin.needClientAuth" and not config.admin.https_only:
@@ -206,6 +210,13 @@ class EffectiveSecurity:
             yield JAAS_FILE, "FILE"
         if "x509" in schemes and "x509" not in self._config.enabled_schemes:
             yield from self._lines("ssl.clientAuth", "need")
+        if "digest" not in schemes:
+            yield from self._lines_for_member_ports()
+
+    def _lines_for_member_ports(self) -> Iterator[tuple[str, str]]:
+        """Yield what the member ports need once clients must authenticate."""
+        if has_unprotected_member_ports(self._config):
+            yield "memberSecretFile", "FILE"
 
     def _lines_for_tls_port(self, port: str) -> Iterator[tuple[str, str]]:
         config = self._config

@@ -4,6 +4,7 @@
 - `UNENFORCED` keys ask for a safeguard or limit that coord does not have, so each start logs a warning.
 - `WITHOUT_EFFECT` keys ask for authentication. With `quorum.auth.*`, a member refuses to start unless
   `memberSecretFile` or certificates provide it. `requireClientAuthScheme` only causes a warning.
+  `member_ports` reads ``quorum.auth.enableSasl=false``.
 - `FULFILLED` lists the values of unneeded and unenforced keys that cause no message.
 
 Java system properties are listed as in zoo.cfg, without the prefix `zookeeper.`.

@@ -23,7 +23,7 @@ from coord.config import Config, Member
 from coord.config.loading import read_secret
 from coord.config.membership import Membership
 from coord.config.properties import parse
-from coord.config.security_features import members_need_certificates
+from coord.config.security_features import members_must_authenticate
 from coord.errors import ConfigError, CoordError, NewConfigNoQuorum
 from coord.internal.logs import fields
 from coord.internal.tasks import cancel_when
@@ -355,7 +355,7 @@ def create_joined_member(
                 f"{file}: memberSecretFile: --secret specifies a different file; use only one of them"
             )
         config = replace(config, member_secret=read_secret(secret))
-    if config.member_secret is None and not members_need_certificates(config):
+    if not members_must_authenticate(config):
         raise ConfigError("--join requires a shared secret: pass --secret FILE, or set memberSecretFile")
     address = parse_advertised_address(advertise) if advertise else None
     if file is None:  # Without a zoo.cfg, `--advertise` also sets the client address to listen on.

@@ -84,7 +84,8 @@ def test_the_list_stops_neither_a_joining_member_nor_a_server_outside_a_containe
 @pytest.mark.parametrize("java_class", [NETTY, PROMETHEUS])
 @pytest.mark.parametrize("settings", [TLS, MEMBERS_TLS, EXTRA])
 def test_applied_settings_are_not_called_ignored(home, files, caplog, java_class, settings) -> None:
-    config, error = in_container(home, files, {**MEMBERS, "ZOO_CFG_EXTRA": f"{java_class} {settings}"})
+    extra = f"{java_class} {settings} memberSecretFile=SECRET"
+    config, error = in_container(home, files, {**MEMBERS, "ZOO_CFG_EXTRA": extra})
     assert config, error
     assert [message for message in caplog.messages if "ZOO_CFG_EXTRA" in message] == []
 

@@ -340,12 +340,13 @@ def test_a_server_starts_with_the_lines_that_an_error_advises(home: Home, server
 @pytest.mark.sampled
 @pytest.mark.parametrize("key", CASES)
 def test_a_server_starts_with_the_lines_that_a_key_depends_on(home: Home, key: str) -> None:
-    """There may be two errors in a row, but each must be a step towards a server that starts."""
+    """There may be two errors in a row, and one about the member ports, but each must be a step towards a
+    server that starts."""
     lines = f"{TWO} {OPEN_ADMIN} {PROMETHEUS} {key}={CASES[key].strict}"
     errors: list[str] = []
     while (start := home.start(lines)).config is None and not start.notes.endswith("so remove the setting"):
         assert start.notes not in errors
-        assert len(errors) < 2, errors
+        assert len(errors) < 2 or "members need not" in start.notes, errors
         errors.append(start.notes)
         lines += f" {advised(start.notes)}"
     assert start.config or key in REFUSED

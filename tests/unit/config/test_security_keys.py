@@ -371,7 +371,7 @@ def test_an_address_belongs_to_its_port(home: Home) -> None:
     assert "add secureClientPortAddress=127.0.0.1 to" in start.notes
     assert home.start(f"{TLS} clientPort=0 {local}").config is None
     for safe in "clientPort=2181", "secureClientPortAddress=127.0.0.1", f"{TWO.replace(' ', ';2181 ')}":
-        assert home.start(f"{TLS} {local} {safe}").config
+        assert home.start(f"{TLS} {local} {safe} memberSecretFile=SECRET").config
     assert home.start(f"{TLS} clientPortAddress=0.0.0.0").config
 
 
@@ -617,9 +617,15 @@ def test_readers_open_no_port_beside_clients_that_are_checked(
     start = home.start(alone)
     assert (start.config is None) == protected, start.notes
     if protected:
-        assert "use server.X=127.0.0.1:2888:3888, or set memberSecretFile" in start.notes
-    assert home.start(alone.replace("10.0.0.7", "127.0.0.1")).config
-    for more in "memberSecretFile=SECRET", f"sslQuorum=true {MEMBERS_STORES}", "server.2=b:2888:3888":
+        assert "without authentication; set memberSecretFile" in start.notes
+    firewall = "quorum.auth.enableSasl=false"
+    assert (home.start(f"{alone} {firewall}").config is None) == protected
+    assert home.start(f"{alone.replace('10.0.0.7', '127.0.0.1')} {firewall}").config
+    for more in (
+        "memberSecretFile=SECRET",
+        f"sslQuorum=true {MEMBERS_STORES}",
+        f"server.2=b:2888:3888 {firewall}",
+    ):
         assert home.start(f"{alone} {more}").config
 
 
@@ -636,7 +642,7 @@ def test_readers_open_no_port_beside_clients_that_are_checked(
 def test_port_0_disables_plaintext_if_there_is_a_tls_port(
     home: Home, lines: str, address: int | None
 ) -> None:
-    config, notes = home.start(f"{TLS} {lines}")
+    config, notes = home.start(f"{TLS} {lines} memberSecretFile=SECRET")
     assert config, notes
     assert (config.client_port if config.client_port >= 0 else None) == address
     assert config.secure_client_port == 2281

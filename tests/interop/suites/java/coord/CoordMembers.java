@@ -58,6 +58,7 @@ public final class CoordMembers {
         config.put("reconfigEnabled", Boolean.toString(QuorumPeerConfig.isReconfigEnabled()));
         config.put("standaloneEnabled", Boolean.toString(QuorumPeerConfig.isStandaloneEnabled()));
         config.put("admin.enableServer", "false");
+        config.put("quorum.auth.enableSasl", "false"); // a test may require SASL of its clients only
         for (String line : peer.getQuorumVerifier().toString().split("\n")) {
             String[] member = line.split("=", 2);
             if (!member[0].equals("version")) {

@@ -362,7 +362,7 @@ OTHER_NAMES = {
     "It is the base class of `States` and `Events`.": "_Channel",
     "`ACQUISITIONS` checks it.": "Grant _Grants",
     "`test_an_abandoned_tracker_ends` checks it with a leader's grant.": "PartitionGrant.track_followers",
-    "It is the block of another name.": "Watch Events Transaction _CollectedWrites",
+    "It is the block of another name.": "Watch Events Transaction _CollectedWrites _Consumption",
     "It writes to the server like any other call, and ends nothing in this process.": """Barrier.close
         Lease.release MultiLease.release""",
     "tests/unit/bridge/test_finalizers.py checks the one implementation that all recipes share.": """

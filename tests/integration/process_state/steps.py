@@ -1,13 +1,14 @@
 """The uses of coord after which `program` reads the process-wide state."""
 
 import asyncio
+from functools import partial
 
 import trio
 
 import coord
 import recipes
 from coord import testing
-from tests.conformance.adapters import ADAPTERS
+from tests.conformance.adapters import ADAPTERS, CyclicBarrierWait
 from tests.conformance.flavors import FLAVORS
 from tests.conformance.scene import Scene, open_world
 
@@ -79,6 +80,9 @@ def _enter(scene):
         return
     peer = scene.occupy()
     actor = scene.start_waiting()
+    if scene.adapter is CyclicBarrierWait:  # the stopped peer breaks the barrier unless the subject waits
+        read_waits = partial(scene.portal.call, scene.world.zk.exists, f"{scene.path}/cyclic-barrier/waits")
+        scene.wait(lambda: (stat := read_waits()) and stat.version, "the subject's arrival")
     scene.stop(peer)
     scene.peer("allow")
     scene.run_until(lambda: actor.entries or actor.done, "the start of the body")

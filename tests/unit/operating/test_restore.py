@@ -11,7 +11,11 @@ import pytest
 
 import coord
 from coord.__main__ import main
+from coord.config import Config
 from coord.operating.commands.restore import parse_restore_point
+from coord.server.disk.recovery import recover
+from coord.storage.metadata_files import SavedEpochs, load_epochs, save_epochs
+from coord.storage.unfinished import CommandInterrupted
 from coord.testing import embedded_ensemble, embedded_server
 from tests.support.waiting import time_limit
 from tests.unit.operating.backups import a_backup, zoo_cfg
@@ -24,14 +28,35 @@ def test_a_directory_with_data_is_refused(tmp_path: Path, capsys: pytest.Capture
     assert "restored: 6 znodes, as they were at zxid 0x500000005 (2025-12-20 " in capsys.readouterr().out
     assert main(arguments) == 1
     assert re.search(r"0/coord already contains data; move it away", capsys.readouterr().err)
+    assert not (tmp_path / "0" / "coord" / "unfinished").exists()
 
 
-def test_a_damaged_backup_leaves_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("has_waited", [False, True], ids=["new", "waited for a quorum"])
+def test_no_server_starts_until_a_failed_restore_is_repeated(tmp_path: Path, capsys, has_waited) -> None:
+    server = Config(data_dir=tmp_path / "0")
+    if has_waited:
+        with recover(server):
+            pass
     a_backup(tmp_path / "state")
     (tmp_path / "state").write_bytes((tmp_path / "state").read_bytes()[:-1])
     assert main(["restore", str(tmp_path / "state"), zoo_cfg(tmp_path)]) == 1
     assert "state is damaged at byte" in capsys.readouterr().err
-    assert not (tmp_path / "0" / "coord").exists()
+    with pytest.raises(CommandInterrupted), recover(server):
+        pass
+    a_backup(tmp_path / "state")
+    assert main(["restore", str(tmp_path / "state"), zoo_cfg(tmp_path)]) == 0
+    with recover(server) as recovered:
+        assert "/kept" in recovered.machine.tree.nodes
+
+
+@pytest.mark.parametrize("command", ["restore", "migrate"])
+def test_a_missing_source_marks_the_disk_and_deletes_nothing(tmp_path: Path, command: str) -> None:
+    coord_dir = tmp_path / "0" / "coord"
+    coord_dir.mkdir(parents=True)
+    save_epochs(coord_dir, SavedEpochs(7, 7))
+    assert main([command, str(tmp_path / "missing"), zoo_cfg(tmp_path)]) == 1
+    assert (coord_dir / "unfinished").is_dir()
+    assert load_epochs(coord_dir) == SavedEpochs(7, 7)
 
 
 def test_a_compressed_backup_is_to_be_unpacked(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

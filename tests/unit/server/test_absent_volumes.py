@@ -122,6 +122,9 @@ def test_an_offline_command_changes_nothing(
     Path("other.cfg").write_text(f"dataDir={tmp_path}/other\nclientPort=0\n")
     before = files_in(tmp_path)
     assert main(command.split()) == 1
+    if "other.cfg" in command:  # The target of a failed restore is marked.
+        (tmp_path / "other/coord/unfinished").rmdir()
+        shutil.rmtree(tmp_path / "other")
     assert f"data/coord/{name}, but its target" in capsys.readouterr().err
     assert files_in(tmp_path) == before
 

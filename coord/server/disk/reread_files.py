@@ -1,8 +1,8 @@
 """The scrubber's child process: it verifies the snapshots and closed log segments, and purges old snapshots.
 
 `background_process` runs it. The request is ``{"snapshots": directory, "segments": [[path, first, last], …],
-"keep", "inodes"}``, and the reply is ``{"damaged": [[path, reason], …], "oldest"}``. `oldest` is the zxid of
-the oldest of the `keep` snapshots that are retained.
+"keep", "inodes"}``, and the reply is ``{"damaged": [[path, reason], …], "oldest"}``. `oldest` is the zxid up
+to which the log is no longer needed (see `snapshots.purge`).
 
 A file does not count as damaged if the server deletes it meanwhile, or if this version does not know its
 format.

@@ -20,7 +20,7 @@ from coord.internal.local_directory import AUTOSTART_MARKER, STARTING
 from coord.internal.system.local_sockets import connect_in
 from coord.limits import SMALL_STATE_ITEMS, SNAPSHOT_SEGMENTS
 from coord.operating.commands.local_server import MODULE
-from coord.storage import metadata_files
+from coord.storage import metadata_files, snapshots
 from coord.storage.log import Log
 from coord.storage.segments import segment_paths
 from recipes import Lock
@@ -184,7 +184,7 @@ def test_a_start_is_reported_only_when_its_snapshot_is_done(directory: Path) -> 
     home = directory / "coord"
     write_many_starts(home)
     assert launcher.start(str(home))
-    assert len(segment_paths(home / "log")) <= 1
+    assert len(snapshots.all_valid(home / "snapshots")) == 1
 
 
 def test_an_idle_server_finishes_its_snapshot(directory: Path) -> None:
@@ -195,7 +195,7 @@ def test_an_idle_server_finishes_its_snapshot(directory: Path) -> None:
     wait_until(lambda: not servers_of(directory))
     assert "the server has been idle" in (home / "server.log").read_text()
     assert len(os.listdir(home / "snapshots")) == 1
-    assert len(os.listdir(home / "log")) <= 1
+    assert len(segment_paths(home / "log")) >= SNAPSHOT_SEGMENTS, "one snapshot does not replace the log"
     assert outputs([program(directory)]) == ["reporting"]
 
 

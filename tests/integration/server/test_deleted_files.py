@@ -32,7 +32,7 @@ def write_until(server: ServerProcess, zk: RawClient, condition) -> None:
 
 def test_the_server_survives_the_purge_of_a_segment_that_is_already_gone(server: ServerProcess) -> None:
     with RawClient.open(server.port) as zk:
-        # The log before the oldest snapshot is purged at once, so an obsolete segment needs two snapshots.
+        # The second snapshot makes the segment after the first one obsolete.
         write_until(server, zk, lambda: server.log.read_text().count("snapshot written") >= 2)
         directory = server.directory / "data/coord"
         first_snapshot = snapshots.all_valid(directory / "snapshots")[-1]

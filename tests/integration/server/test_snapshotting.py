@@ -29,7 +29,7 @@ async def test_an_installed_snapshot_replaces_the_one_that_is_due(tmp_path: Path
     machine.zxid = 10
     snapshots.save(tmp_path, machine.zxid, machine.digest, machine.snapshot())
     digest_before = machine.digest + 1
-    assert not await _build_snapshot(MemoryDisk(MemoryLog()), tmp_path, 5, digest_before, 1)
+    assert await _build_snapshot(MemoryDisk(MemoryLog()), tmp_path, 5, digest_before, 1) is None
 
 
 async def test_a_child_that_exits_without_output_is_reported_as_killed(monkeypatch, tmp_path: Path) -> None:

@@ -48,8 +48,8 @@ def few_segments(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(maintenance, "FINISH_SECONDS", WAIT_SECONDS)  # The disk may be busy.
 
 
-def a_server(directory: Path, **settings):
-    return embedded_server(data_dir=directory, autopurge_snap_retain_count=RETAINED, **settings)
+def a_server(directory: Path, retained: int = RETAINED, **settings):
+    return embedded_server(data_dir=directory, autopurge_snap_retain_count=retained, **settings)
 
 
 def segments_in(directory: Path) -> list[str]:
@@ -95,9 +95,19 @@ async def test_a_server_that_stops_with_its_client_keeps_few_files(tmp_path: Pat
     assert await finished_jobs(tmp_path) == tokens
 
 
+async def test_the_log_stays_until_there_are_enough_snapshots(tmp_path: Path) -> None:
+    tokens = await run_jobs(tmp_path, SEGMENTS)
+    async with a_server(tmp_path) as server:
+        await until(lambda: server.server.replica.totals.snapshottime.count)
+    assert len(segments_in(tmp_path)) == SEGMENTS
+    (snapshot,) = snapshots_in(tmp_path)
+    snapshot.write_bytes(b"damaged")
+    assert await finished_jobs(tmp_path) == tokens
+
+
 async def test_a_start_without_a_client_compacts_the_log(tmp_path: Path) -> None:
     tokens = await run_jobs(tmp_path, SEGMENTS)
-    async with a_server(tmp_path):
+    async with a_server(tmp_path, retained=1):
         await until(lambda: not segments_in(tmp_path))
     tokens += await run_jobs(tmp_path, 1)
     assert await finished_jobs(tmp_path) == tokens
@@ -118,7 +128,7 @@ async def test_the_next_server_repeats_an_interrupted_snapshot(
             tokens.append(await run_job(server))
             assert server.server.is_taking_snapshot
     assert not snapshots_in(tmp_path)
-    async with a_server(tmp_path) as server:
+    async with a_server(tmp_path, retained=1) as server:
         await until(lambda: not server.server.is_taking_snapshot)
     assert len(snapshots_in(tmp_path)) == 1
     assert not segments_in(tmp_path)
@@ -161,7 +171,7 @@ async def test_old_snapshots_do_not_retain_the_segments_of_many_starts(
 
 
 async def test_a_copy_without_the_last_writes_is_refused(tmp_path: Path) -> None:
-    await run_jobs(tmp_path, SEGMENTS + 1)
+    await run_jobs(tmp_path, SEGMENTS + 1, retained=1)
     (last,) = segments_in(tmp_path)
     (tmp_path / "coord/log" / last).unlink()
     with pytest.raises(FilesMissing):
@@ -173,7 +183,7 @@ async def test_the_log_is_purged_once_it_is_archived(tmp_path: Path) -> None:
     data = tmp_path / "data"
     archive = tmp_path / "archive"
     tokens = await run_jobs(data, SEGMENTS, archive_dir=archive)
-    async with a_server(data, archive_dir=archive):
+    async with a_server(data, retained=1, archive_dir=archive):
         await until(lambda: not segments_in(data))
     shutil.rmtree(data)
     for count, token in enumerate(tokens):
@@ -222,11 +232,12 @@ async def test_a_long_purge_does_not_delay_a_stop(
         return True
 
     monkeypatch.setattr(maintenance.log, "filters", [stop_after_first_file])
+    config = Config(
+        client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path, autopurge_snap_retain_count=1
+    )
     with trio.CancelScope() as scope:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(
-                Server(Config(client_port=0, client_port_address="127.0.0.1", data_dir=tmp_path)).run
-            )
+            nursery.start_soon(Server(config).run)
     assert first not in segments_in(tmp_path)
     assert set(others) <= set(segments_in(tmp_path))
     assert await finished_jobs(tmp_path) == tokens

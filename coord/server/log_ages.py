@@ -50,6 +50,11 @@ class LogAges:
             if len(self._checkpoints) >= self._thin_at:
                 self._thin()
 
+    @property
+    def last_zxid(self) -> int:
+        """The zxid of the newest checkpoint, or 0 if there is none."""
+        return self._checkpoints[-1].zxid if self._checkpoints else 0
+
     def age_ms(self, zxid: int) -> int:
         """Return the minimum time since the entry was applied, or 0 if no checkpoint has reached it."""
         index = bisect_left(self._checkpoints, (zxid, 0))

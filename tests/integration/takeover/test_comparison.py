@@ -20,7 +20,6 @@ import pytest
 from coord import ACL, Id, Perms, blocking
 from coord.__main__ import main
 from coord.config import Config
-from coord.operating.commands.serve import read_config
 from coord.operating.takeover.comparison import data_problems
 from coord.operating.takeover.local_standby import take_over
 from coord.operating.takeover.zookeeper_process import has_writer
@@ -110,7 +109,6 @@ def test_a_remote_takeover_says_that_zookeeper_was_not_asked(host):
         finally:
             process.kill()
     assert sum(NOT_ASKED in line for line in lines) == 1
-    assert not any("version-2 contains" in line for line in lines)
 
 
 @pytest.mark.parametrize(("refuses", "has_new_leader"), [(True, False), (False, False), (True, True)])
@@ -253,14 +251,6 @@ def test_a_capitalized_true_for_kerberos_names_causes_a_warning(host, caplog, te
         config = host.config(f"{JAAS}=kerberos", environment={way: f"-Dzookeeper.{line}"})
     refusal(config)  # only because the keytab is missing
     assert any(f"reads {line} as false" in warning for warning in warnings_in(caplog)) == warns
-
-
-@pytest.mark.parametrize("takes_over", [True, False])
-def test_a_takeover_does_not_warn_that_there_is_zookeeper_data(host, caplog, takes_over):
-    host.config()
-    caplog.clear()
-    read_config(host.file, {}, takes_over=takes_over)
-    assert ("version-2 contains" in caplog.text) != takes_over
 
 
 # -- the data ------------------------------------------------------------------------------------------

@@ -18,7 +18,7 @@ Examples:
   coord get /config
   coord lock /jobs/nightly -- make report
   coord --server zk1:2181,zk2:2181/app ls -R /
-  coord --auth digest:ann:secret setAcl /app auth::cdrwa
+  COORD_AUTH=digest:ann:secret coord setAcl /app auth::cdrwa
   coord multi "check -v 3 /lock; set /state on; delete /todo/7"
   coord export /app | coord --server zk9:2181 import - /copy
 

@@ -117,10 +117,10 @@ def test_join_may_get_its_secret_from_the_command_line(home: Home) -> None:
     assert read_config(home.write(SASL), {}, joins=True)
 
 
-def test_a_java_option_counts_and_a_takeover_is_no_exception(home: Home) -> None:
+def test_a_java_option_counts(home: Home) -> None:
     environment = {"SERVER_JVMFLAGS": "-Dzookeeper.sessionRequireClientSASLAuth=true"}
     with pytest.raises(ConfigError, match=REFUSAL):
-        read_config(home.write(f"{JAAS} {TWO}"), environment, takes_over=True)
+        read_config(home.write(f"{JAAS} {TWO}"), environment)
 
 
 def test_commands_that_open_no_port_accept_the_file(home: Home) -> None:

@@ -18,26 +18,26 @@ from coord.storage.files import StorageFailed, delete_files, replace_durably
 from coord.storage.metadata_files import COORD_DIR
 
 
-def require_data_volume(config: Config) -> None:
+def require_data_volume(data_dir: Path | None, members_file: Path | None) -> None:
     """Raise `WrongDisk` if dataDir has no data, and its volume is not mounted. This only reads, so call it
     before any step that creates a file."""
-    if config.data_dir is None or config.members_file is None or _may_have_data(config.data_dir / COORD_DIR):
+    if data_dir is None or members_file is None or _may_have_data(data_dir / COORD_DIR):
         return
-    file = _mount_point_file(config.members_file)
-    remedy = f"To start empty without the volume, run `{shlex.join(['rm', str(file.absolute())])}`"
+    file = _mount_point_file(members_file)
+    remedy = f"To continue without the volume, run `{shlex.join(['rm', str(file.absolute())])}`"
     try:
         mount_point = Path(os.fsdecode(file.read_bytes()))
     except (FileNotFoundError, NotADirectoryError):
         return
     except OSError as error:  # After `StorageFailed`, a member would create its directory and try again.
         raise WrongDisk(
-            f"{config.data_dir} has no data, and the file that names its volume is unreadable: {error}. "
+            f"{data_dir} has no data, and the file that names its volume is unreadable: {error}. "
             f"Make it readable. {remedy}"
         ) from None
-    if _resolved(config.data_dir).is_relative_to(mount_point) and not os.path.ismount(mount_point):
+    if _resolved(data_dir).is_relative_to(mount_point) and not os.path.ismount(mount_point):
         raise WrongDisk(
             f"expected this server's data on a volume at {mount_point}, but nothing is mounted there, and "
-            f"{config.data_dir} has no data: mount the volume. {remedy}"
+            f"{data_dir} has no data: mount the volume. {remedy}"
         )
 
 

@@ -59,8 +59,17 @@ SCENARIOS = {
         shell("mkdir volume/data && echo 1 > volume/data/myid")
         configure("volume/data", *(f"server.{n}=127.0.0.1:288{n}:388{n}" for n in (1, 2, 3)))
         start()
-        shell("umount volume && mkdir volume/data && echo 1 > volume/data/myid")
+        shell("umount volume")
+        assert "nothing is mounted there" in refusal(), "even if myid is on the volume"
+        shell("mkdir volume/data && echo 1 > volume/data/myid")
         assert "nothing is mounted there" in refusal()
+    """,
+    "a restore does not write below the mount point": """
+        start()
+        shell("umount volume")
+        command = [sys.executable, "-m", "coord", "restore", "disk/data", "zoo.cfg"]
+        assert "nothing is mounted there" in subprocess.run(command, capture_output=True, text=True).stderr
+        assert not os.listdir("volume")
     """,
     "a link leads to the volume": """
         shell("mkdir volume/data && ln -s volume/data link")

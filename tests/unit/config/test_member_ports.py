@@ -9,9 +9,11 @@ import pytest
 from coord.config import Config
 from coord.config.loading import load_config
 from coord.errors import ConfigError
+from coord.operating.commands.ensemble import prepare
 from coord.operating.commands.serve import read_config
 from coord.operating.joining.joined_member import create_joined_member
 from coord.operating.takeover.admission import refusal_text
+from coord.operating.takeover.preflight import startup_problems
 from coord.server.network.member_warnings import warn_about_settings
 from tests.support.certificates import Authority
 
@@ -125,6 +127,17 @@ def test_a_java_option_counts(home: Home) -> None:
 
 def test_commands_that_open_no_port_accept_the_file(home: Home) -> None:
     assert load_config(home.write(f"{SASL} {TWO}"), serves=False)
+
+
+def test_a_migration_reports_the_refusal_while_zookeeper_still_runs(home: Home) -> None:
+    config = load_config(home.write(f"{SASL} {TWO}"), serves=False)
+    assert REFUSAL in next(startup_problems(config)).text
+
+
+def test_a_local_ensemble_may_require_sasl(home: Home, tmp_path: Path) -> None:
+    options = f"-D{JAAS.format(jaas=tmp_path / 'jaas')} -Dzookeeper.sessionRequireClientSASLAuth=true"
+    for member in prepare(tmp_path / "ensemble", 3):
+        assert read_config(member.directory / "zoo.cfg", {"SERVER_JVMFLAGS": options}).sasl.required
 
 
 def test_the_advice_to_require_sasl_includes_the_secret(home: Home) -> None:

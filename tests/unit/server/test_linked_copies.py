@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from coord.config import Config
+from coord.operating.commands import salvage
 from coord.server.disk.disk_owner import WrongDisk
 from tests.unit.server.test_returning_volumes import PATHS, link_to_volume, served, write_disk
 
@@ -59,3 +60,12 @@ def test_a_copy_with_a_link_to_its_own_volume_starts(tmp_path, link):
     (tmp_path / "second").mkdir()
     link_to_volume(tmp_path / "copy" / link, tmp_path / "second")
     assert served(server_in(tmp_path / "copy", link)) == PATHS
+
+
+def test_a_salvage_of_a_copy_leaves_the_original_alone(tmp_path, link):
+    """It replaces a linked `log` or `snapshots`, but would write through a linked `coord`."""
+    shutil.copytree(tmp_path / "original", tmp_path / "copy", symlinks=True)
+    copy = server_in(tmp_path / "copy", link)
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={copy.data_dir}\ndataLogDir={copy.log_dir}\n")
+    assert salvage.main([str(tmp_path / "zoo.cfg"), "--write"]) == link.endswith("coord")
+    assert served(server_in(tmp_path / "original", link)) == PATHS

@@ -21,3 +21,9 @@ def test_a_sequence_violates_no_rule(seed):
 def test_a_listed_sequence_has_only_its_listed_violation(case):
     actions = case.actions.split()
     assert list(play(actions)) == [case.kind], f"To replay the sequence, run: {replay_command(actions)}"
+
+
+def test_a_young_server_does_not_start_without_its_linked_snapshots():
+    """Its log is still complete, but it would purge that log for snapshots below the mount point."""
+    without_volume = "write write link:snapshots:absolute unmount:snapshots:empty write write"
+    assert not play(f"{without_volume} link:log:absolute write write".split())

@@ -83,14 +83,14 @@ SCENARIOS = {
         shell("umount volume && mount --bind volume volume")
         assert "nothing is mounted there" in refusal()
     """,
-    "the advice starts anew": """
+    "the advice starts from scratch": """
         start()
         shell("umount volume")
         shell(refusal().split("`")[1])
         start()
         assert not record.exists()
     """,
-    "an emptied directory starts anew": """
+    "an emptied directory starts from scratch": """
         start()
         shutil.rmtree("volume/data")
         start()

@@ -62,10 +62,12 @@ def test_a_copy_with_a_link_to_its_own_volume_starts(tmp_path, link):
     assert served(server_in(tmp_path / "copy", link)) == PATHS
 
 
-def test_a_salvage_of_a_copy_leaves_the_original_alone(tmp_path, link):
-    """It replaces a linked `log` or `snapshots`, but would write through a linked `coord`."""
+def test_a_salvage_of_a_copy_is_refused_too(tmp_path, link):
+    """If it claimed the copy and then failed, the copy could start with its link."""
     shutil.copytree(tmp_path / "original", tmp_path / "copy", symlinks=True)
     copy = server_in(tmp_path / "copy", link)
     (tmp_path / "zoo.cfg").write_text(f"dataDir={copy.data_dir}\ndataLogDir={copy.log_dir}\n")
-    assert salvage.main([str(tmp_path / "zoo.cfg"), "--write"]) == link.endswith("coord")
+    assert salvage.main([str(tmp_path / "zoo.cfg"), "--write"]) == 1
+    with pytest.raises(WrongDisk, match="cp -rL"):
+        served(copy)
     assert served(server_in(tmp_path / "original", link)) == PATHS

@@ -219,4 +219,4 @@ def test_an_existing_chroot_is_not_blamed(refused, ok, server):
 def test_a_refused_backup_mentions_both_kinds_of_super_user(refused, ok, tmp_path):
     ok("create /private '' world:anyone:c")
     code, message = refused(f"backup {tmp_path}/backup")
-    assert (code, "--tls-cert" in message, "--auth" in message) == (4, True, True)
+    assert (code, "--tls-cert" in message, "COORD_AUTH" in message) == (4, True, True)

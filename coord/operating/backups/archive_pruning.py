@@ -25,8 +25,8 @@ def member_directories(archive: Path) -> list[Path]:
         directories = _member_directories(archive)
     if not directories:
         raise DataNotFound(
-            f"expected a log archive, but {archive} is none: pass the archiveDir, or the subdirectory of an "
-            "ensemble or a member in it. A server purges its own data directory"
+            f"expected a log archive, but {archive} contains none: pass the archiveDir, or the subdirectory "
+            "of an ensemble or a member in it. A server purges its own data directory"
         )
     return directories
 

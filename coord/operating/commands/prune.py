@@ -40,7 +40,7 @@ def main(argv: Sequence[str]) -> int:
         except CoordError as error:
             errors.append(error)
     for failure in errors:
-        outcome = "; it was not used in place of older files" if isinstance(failure, StorageDamaged) else ""
+        outcome = "; the command has ignored this snapshot" if isinstance(failure, StorageDamaged) else ""
         print(f"coord prune: {failure}{outcome}", file=sys.stderr)
     return 1 if errors else 0
 

@@ -13,7 +13,7 @@ from tests.support.waiting import WAIT_SECONDS
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.skipif(not namespaces(), reason="this system makes no namespaces for mounts"),
+    pytest.mark.skipif(not namespaces(), reason="real mounts need `unshare -rnm`, which does not work here"),
 ]
 
 PRELUDE = """

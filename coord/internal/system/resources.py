@@ -10,11 +10,13 @@ else:
 __all__ = [
     "NO_LIMIT",
     "allow_open_files",
+    "anonymous_memory",
+    "cgroup_memory_uses",
     "count_open_files",
     "cpu_seconds",
     "disk_usage",
+    "host_memory",
     "memory_bytes",
     "memory_limit",
-    "memory_uses",
     "open_files_limit",
 ]

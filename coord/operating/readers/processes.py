@@ -4,19 +4,20 @@ A read replica is a child process that serves clients on the server's own port, 
 than one core. It follows the leader like an observer, but is not in the configuration and keeps its data only
 in memory. The module `reader` runs in that process.
 
-The server writes the settings to the replica's standard input, and then the leader's id, as one byte,
-whenever the leader changes. A read replica therefore needs neither an election nor a port for other members.
+The server writes the settings to the replica's standard input, and then an `Announcement` whenever the
+leader or a process changes. A read replica therefore needs neither an election nor a port for other members.
 It exits when its standard input is closed, so it does not outlive the server, however that ends.
 """
 
 from __future__ import annotations
 
 import logging
+import os
 import subprocess
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -44,6 +45,28 @@ POLL_SECONDS: Final = 0.05
 """The interval between checks for a new leader."""
 
 
+class Announcement(NamedTuple):
+    """What the server tells its read replicas."""
+
+    leader: int = 0
+    """The id of the server's leader, or 0 if it has none."""
+    pids: tuple[int, ...] = ()
+    """The server and its running read replicas, whose memory counts toward one limit."""
+
+    def encode(self) -> bytes:
+        return " ".join(map(str, (self.leader, *self.pids))).encode() + b"\n"
+
+    @classmethod
+    def decode(cls, line: bytes) -> Announcement:
+        leader, *pids = map(int, line.split())
+        return cls(leader, tuple(pids))
+
+    @property
+    def other_pids(self) -> list[int]:
+        """The `pids` without that of this process."""
+        return [pid for pid in self.pids if pid != os.getpid()]
+
+
 class ReadReplicas:
     def __init__(self, config: Config, server: Callable[[], Server | None]) -> None:
         """`server` returns the parent server, or None while it is not running."""
@@ -51,8 +74,9 @@ class ReadReplicas:
         self._server = server
         self._scope = trio.CancelScope()
         self._stopped = trio.Event()
-        self._leader = 0  # The id of the parent server's leader, or 0 if it has none.
-        self._leader_changed = trio.lowlevel.ParkingLot()
+        self._processes: dict[int, trio.Process] = {}  # the latest one of each read replica
+        self._announcement = Announcement()
+        self._announced = trio.lowlevel.ParkingLot()
 
     async def run(self) -> None:
         """Keep the read replicas running until `stop` is called. Each then gets SIGTERM, and a few seconds to
@@ -61,7 +85,7 @@ class ReadReplicas:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     if self._config.readers:
-                        nursery.start_soon(self._watch_leader)
+                        nursery.start_soon(self._watch_server)
                     for number in range(1, self._config.readers + 1):
                         nursery.start_soon(self._supervise, number)
         finally:
@@ -76,8 +100,8 @@ class ReadReplicas:
         """Run one read replica, and restart it whenever it exits."""
         backoff = Backoff(BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX)
         while True:
-            while not self._leader:  # It would have no leader to follow.
-                await self._leader_changed.park()
+            while not self._announcement.leader:  # It would have no leader to follow.
+                await self._announced.park()
             started = trio.current_time()
             try:
                 require_spare_descriptors()
@@ -101,6 +125,7 @@ class ReadReplicas:
         start = partial(trio.run_process, command, env=variables, stdin=subprocess.PIPE, check=False)
         async with trio.open_nursery() as nursery:
             process: trio.Process = await nursery.start(start)
+            self._processes[number] = process
             log.info("starting a read replica", extra=fields(reader=number, pid=process.pid))
             nursery.start_soon(self._send_updates, process, encode_settings(config, number))
             status = await process.wait()
@@ -108,27 +133,32 @@ class ReadReplicas:
         return status
 
     async def _send_updates(self, process: trio.Process, settings: bytes) -> None:
-        """Send a read replica its settings, and then the id of each new leader."""
+        """Send a read replica its settings, and then each new announcement."""
         assert process.stdin is not None
-        sent = 0
+        sent = Announcement()
         try:
             await process.stdin.send_all(settings)
             while True:
-                while sent == self._leader:
-                    await self._leader_changed.park()
-                sent = self._leader
-                await process.stdin.send_all(bytes([sent]))
+                while sent == self._announcement:
+                    await self._announced.park()
+                sent = self._announcement
+                await process.stdin.send_all(sent.encode())
         except trio.BrokenResourceError:
             pass  # The process has exited.
 
-    async def _watch_leader(self) -> None:
+    async def _watch_server(self) -> None:
         while True:
+            running = [process.pid for process in self._processes.values() if process.returncode is None]
+            leader = 0
             server = self._server()
-            serves = server is not None and view_of(server) is not None and server.replica.serving
-            leader = server.replica.peer.leader or 0 if server is not None and serves else 0
-            if leader != self._leader:
-                self._leader = leader
-                self._leader_changed.unpark_all()
+            if server is not None and (view := view_of(server)) is not None:
+                view.memory.other_pids = running
+                if server.replica.serving:
+                    leader = server.replica.peer.leader or 0
+            announcement = Announcement(leader, (os.getpid(), *running))
+            if announcement != self._announcement:
+                self._announcement = announcement
+                self._announced.unpark_all()
             await trio.sleep(POLL_SECONDS)
 
 
@@ -143,6 +173,7 @@ def read_replica_config(config: Config, number: int, port: int, secure_port: int
         my_id=config.my_id + number * READ_REPLICA_ID_STEP,
         reader_of=config.my_id,
         readers=0,
+        readers_of_parent=config.readers,
         members={**config.members, config.my_id: own},
         client_port=port,
         secure_client_port=secure_port,

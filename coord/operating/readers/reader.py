@@ -23,7 +23,7 @@ from coord.internal.logs import log_to_stderr, set_up
 from coord.internal.system.resources import allow_open_files
 from coord.operating.commands.serve import EXIT_FAILED, run, serve
 from coord.operating.hooks import OperatorHooks, view_of
-from coord.operating.readers.processes import POLL_SECONDS
+from coord.operating.readers.processes import POLL_SECONDS, Announcement
 from coord.server.disk.background_process import CODE_CHANGED
 from coord.server.disk.code_version import code_hash
 from coord.server.disk.writer import MemoryDisk
@@ -80,7 +80,8 @@ async def serve_read_replica(config: Config) -> None:
 
 async def _follow(supervisor: Supervisor, scope: trio.CancelScope) -> None:
     """Follow each leader that the parent server announces. Cancel `scope` when this process must exit."""
-    leader = 0
+    announcement = Announcement()
+    partial_line = b""
     has_served = False
     healthy_at = trio.current_time()
     async with trio.lowlevel.FdStream(os.dup(0)) as stdin:
@@ -90,10 +91,15 @@ async def _follow(supervisor: Supervisor, scope: trio.CancelScope) -> None:
                 received = await stdin.receive_some()
                 if not received:
                     break
-                leader, is_announced = received[-1], True  # one byte per id; 0 means no leader
+                *lines, partial_line = (partial_line + received).split(b"\n")
+                if lines:
+                    announcement = Announcement.decode(lines[-1])
+                    is_announced = True
             server = supervisor.server
-            if server is None or view_of(server) is None:  # the server is still starting
+            if server is None or (view := view_of(server)) is None:  # the server is still starting
                 continue
+            view.memory.other_pids = announcement.other_pids
+            leader = announcement.leader
             peer = server.replica.peer
             # A new announcement overrides an attempt to join the old leader, which may have just died.
             if leader and (

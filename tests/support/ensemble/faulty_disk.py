@@ -16,12 +16,13 @@ The file is empty while lookups work::
     hang       lookups block until the file changes, and then fail
     fail       lookups fail at once
 
-If the file ``memory`` exists there at startup, the server sees a memory limit of that many bytes, which is
-used up. The kernel does not enforce it.
+If the file ``memory`` exists there at startup, the server sees a memory limit of that many bytes, of which
+other programs leave no spare memory. The kernel does not enforce it.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import socket
 import sys
@@ -31,6 +32,7 @@ from functools import partial
 from pathlib import Path
 
 from coord.__main__ import main
+from coord.server.disk.spare_memory import USABLE_SHARE
 from coord.server.environment import Environment
 
 DISK = "disk"
@@ -87,5 +89,7 @@ if __name__ == "__main__":
         socket.getaddrinfo = partial(resolve, config.with_name(NAMES))
     if config.with_name(MEMORY).exists():
         limit = int(config.with_name(MEMORY).read_text())
-        Environment.memory_uses = lambda _: [(limit, limit)]
+        Environment.memory_limit = lambda _: limit
+        Environment.memory_use = lambda _, other_pids: 0
+        Environment.cgroup_memory_uses = lambda _: [(limit, math.ceil(limit * USABLE_SHARE))]
     sys.exit(main(["serve", str(config)]))

@@ -13,7 +13,7 @@ Disks can hang, be slow or fail (see `faulty_disk`). With `proxied`, members rea
 `MemberProxy`, which can block or delay their messages. `spares` are additional servers that no member's
 zoo.cfg lists: they follow without a vote until `change_members` adds them. Each server logs to
 ``N/server.log``. With `named`, members list each other by host names, whose lookups can fail or hang.
-With `exhausted_limit`, each member sees a memory limit of that many bytes, which is used up. `launchers` has
+With `exhausted_limit`, other programs leave each member no spare memory under that limit. `launchers` has
 the words that precede a member's command, for example to start it in a cgroup.
 
 A silent member is considered failed after half a `tickTime`, and a silent session after its timeout. Both are

@@ -42,6 +42,7 @@ PROTECTS = {"true": True, "True": True, "false": False, "no": False, "yes": True
 COORDS_OWN = {
     *("archiveDir", "audit.file", "heartbeatInterval", "memberSecretFile", "slowRequestMs"),
     "watchHistorySizeInKb",
+    "memoryLimitInMb",
     *("earlyCommits", "maxFeatureLevel", "membersFile", "readers", "zookeeperPasswords"),
 }
 SUPER = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="

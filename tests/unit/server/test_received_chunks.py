@@ -53,7 +53,7 @@ def chunks(monkeypatch) -> list[bytes]:
 
 def reader_with(directory: Path, spare_mib: float) -> MessageReader:
     """Each chunk counts as 0.6 MiB."""
-    memory = SpareMemory(lambda: [(1000 * MIB, int((900 - spare_mib) * MIB))])
+    memory = SpareMemory(LimitedMemory(limit=1000 * MIB, used=int((900 - spare_mib) * MIB)), Config())
     return MessageReader(FROM_LEADERS, collector=ReceivedChunks(directory / SNAPSHOT_DIR, KEEP, memory))
 
 
@@ -198,7 +198,7 @@ async def test_a_follower_rejoins_through_restarts_without_a_pause_or_an_error(t
         return server is not None and server.has_recovered and server.replica.serving
 
     network = Disconnectable()
-    leader = supervisor_of(1, LimitedMemory())
+    leader = supervisor_of(1, LimitedMemory(limit=64 * MIB))
     follower = supervisor_of(2, network)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(leader.run)

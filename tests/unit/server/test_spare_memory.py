@@ -3,26 +3,44 @@
 from __future__ import annotations
 
 import math
+from dataclasses import dataclass
 
 import pytest
 
-from coord.config import Config
+from coord.config import Config, Member
 from coord.limits import SEGMENT_BYTES_TARGET, SNAPSHOT_ENTRIES
+from coord.operating.readers.processes import read_replica_config
 from coord.replica.log_rolling import LogRolling
 from coord.server.disk.spare_memory import SpareMemory
 from coord.state.frozen_state import EncodingFailed
 from coord.state.machine import Machine
 from coord.wire.log_entry import Batch
 from coord.wire.records import Op, SetDataRequest
-from tests.support.memory_limits import MIB
+from tests.support.memory_limits import MIB, LimitedMemory
 from tests.unit.state.applier import Applier
 
 HOST = 64 * 1024 * MIB
 
 
-def memory_with(limit: int, used: int) -> SpareMemory:
+def memory_with(limit: int, used: int, others: int = 0, **config) -> SpareMemory:
     """The sizes are those of a cgroup, in MiB."""
-    return SpareMemory(lambda: [(HOST, used * MIB), (limit * MIB, used * MIB)])
+    return SpareMemory(
+        LimitedMemory(limit=limit * MIB, used=others * MIB, own_use=used * MIB), Config(**config)
+    )
+
+
+@dataclass
+class Host(LimitedMemory):
+    """A host without cgroups."""
+
+    limit: int = HOST
+    available: int = HOST
+
+    def cgroup_memory_uses(self):
+        return []
+
+    def host_memory(self):
+        return self.limit, self.available
 
 
 @pytest.mark.parametrize(
@@ -35,12 +53,32 @@ def test_a_child_needs_room_for_the_state(limit, used, state, fits):
 
 
 def test_the_hosts_memory_is_a_limit_too():
-    with SpareMemory(lambda: [(HOST, HOST * 6 // 10)]).reserve_for_child(HOST // 2) as fits:
+    with SpareMemory(Host(own_use=HOST * 6 // 10), Config()).reserve_for_child(HOST // 2) as fits:
         assert not fits
 
 
+def test_other_programs_reduce_the_spare_memory_but_are_neither_limit_nor_use():
+    memory = SpareMemory(Host(own_use=200 * MIB, available=100 * MIB), Config())
+    assert (memory.limit(), memory.use(), memory.available()) == (HOST, 200 * MIB, 70 * MIB)
+    memory = memory_with(1000, 200, others=600)
+    assert (memory.limit(), memory.use(), memory.available()) == (1000 * MIB, 200 * MIB, 100 * MIB)
+
+
+@pytest.mark.parametrize(("configured", "spare"), [(500, 250), (1000, 400), (2000, 1600)])
+def test_a_configured_limit_replaces_the_detected_one(configured, spare):
+    memory = memory_with(1000, 200, others=300, memory_limit_mb=configured)
+    assert (memory.limit(), memory.available()) == (configured * MIB, spare * MIB)
+
+
+def test_a_read_replica_has_the_limit_and_the_copies_of_its_server():
+    config = Config(members={1: Member("127.0.0.1", 2888, 3888)}, my_id=1, readers=2, memory_limit_mb=100)
+    for own in (config, read_replica_config(config, 1, 2181, -1)):
+        memory = SpareMemory(Host(), own)
+        assert (memory.limit(), memory.copies) == (100 * MIB, 3)
+
+
 def test_everything_fits_if_the_system_reports_no_limit():
-    memory = SpareMemory(list)
+    memory = SpareMemory(Host(limit=0), Config())
     with memory.reserve_for_child(HOST) as fits:
         assert fits
     assert memory.room_of_follower() == math.inf
@@ -55,7 +93,7 @@ def test_two_children_do_not_get_the_same_memory():
 
 
 def test_a_followers_room_ignores_the_other_processes_of_a_cgroup():
-    memory = SpareMemory(lambda: [(HOST, 100 * MIB), (400 * MIB, 390 * MIB)])
+    memory = memory_with(400, 100, others=290)
     assert memory.room_of_follower() == 300 * MIB
     assert memory_with(160, 200).room_of_follower() == 10 * MIB
 

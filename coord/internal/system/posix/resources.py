@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import os
+import re
 import resource
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.internal.system.posix.cgroups import cgroup_memory_uses
+from coord.internal.system.posix import cgroups
 
 NO_LIMIT: Final = resource.RLIM_INFINITY
 
 _MACOS_OPEN_MAX = 10240
 """The number of open files that every version of macOS allows a process."""
+_STATM_BYTES = 256
 
 
 def open_files_limit() -> int:
@@ -52,34 +54,55 @@ def cpu_seconds() -> float:
 
 def memory_bytes() -> tuple[int, int] | None:
     """Return the virtual and the resident memory size, or None if the system does not report them."""
-    return _memory_bytes_of(Path("/proc/self"))
+    virtual, resident, _ = _memory_sizes("self")
+    return (virtual, resident) if resident else None
 
 
-def _memory_bytes_of(process: Path) -> tuple[int, int] | None:
+def anonymous_memory(pid: int | None = None) -> int:
+    """Return the resident memory of a process, by default this one, without the pages of files. It is 0 if
+    the process has exited, or if the system does not report it."""
+    _, resident, shared = _memory_sizes(pid or "self")
+    return resident - shared
+
+
+def _memory_sizes(process: int | str) -> list[int]:
+    """Return the virtual, the resident and the shared size in bytes, or zeros."""
     try:
-        virtual, resident = map(int, (process / "statm").read_text().split()[:2])
-    except (OSError, ValueError):  # not on this platform
+        with open(f"/proc/{process}/statm", "rb", buffering=0) as file:
+            virtual, resident, shared = file.read(_STATM_BYTES).split()[:3]
+        return [int(pages) * resource.getpagesize() for pages in (virtual, resident, shared)]
+    except (OSError, ValueError):
+        return [0, 0, 0]
+
+
+def memory_limit(process: Path = Path("/proc/self")) -> int | None:
+    """Return the lowest of the host's memory and the cgroups' limits, or None if the system reports none."""
+    total, _ = host_memory(process) or (_physical_memory(), 0)
+    return min(filter(None, [total, *cgroups.memory_limits(process)]), default=None)
+
+
+def cgroup_memory_uses(process: Path = Path("/proc/self")) -> list[tuple[int, int]]:
+    """Return the limit of each enclosing cgroup, with the memory of all its processes. The page cache does
+    not count, because the kernel can reclaim it."""
+    return cgroups.memory_uses(process)
+
+
+def host_memory(process: Path = Path("/proc/self")) -> tuple[int, int] | None:
+    """Return the host's total and available memory, or None if the system does not report them. In an LXC
+    container, only `/proc/meminfo` shows the limit."""
+    try:
+        text = (process.parent / "meminfo").read_bytes()
+        sizes = {name: int(size) * 1024 for name, size in re.findall(rb"(Mem\w+): +(\d+) kB", text)}
+        return sizes[b"MemTotal"], sizes[b"MemAvailable"]
+    except (OSError, KeyError):
         return None
-    return virtual * resource.getpagesize(), resident * resource.getpagesize()
 
 
-def memory_limit() -> int | None:
-    """Return the lowest limit of `memory_uses`, or None if the system reports none."""
-    return min((limit for limit, _ in memory_uses()), default=None)
-
-
-def memory_uses(process: Path = Path("/proc/self")) -> list[tuple[int, int]]:
-    """Return each limit on this process's memory, with the bytes that are in use under it. Never raises.
-
-    The host's memory is paired with the process's resident size. The limit of an enclosing cgroup is paired
-    with the memory of all its processes, without the page cache, which the kernel can reclaim."""
-    _, resident = _memory_bytes_of(process) or (0, 0)
-    uses = []
-    with suppress(ValueError, OSError):  # not on this platform
-        if (pages := os.sysconf("SC_PHYS_PAGES")) > 0:
-            uses.append((pages * resource.getpagesize(), resident))
-    uses.extend((limit, max(used, resident)) for limit, used in cgroup_memory_uses(process))
-    return uses
+def _physical_memory() -> int:
+    try:
+        return max(os.sysconf("SC_PHYS_PAGES"), 0) * resource.getpagesize()
+    except (ValueError, OSError):  # not on this platform
+        return 0
 
 
 def disk_usage(directory: Path) -> tuple[int, int]:

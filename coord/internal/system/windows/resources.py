@@ -31,11 +31,19 @@ def memory_bytes() -> tuple[int, int] | None:
     return None
 
 
-def memory_limit() -> int | None:
+def anonymous_memory(pid: int | None = None) -> int:
+    return 0
+
+
+def memory_limit(process: Path = Path("/proc/self")) -> int | None:
     return None
 
 
-def memory_uses(process: Path = Path("/proc/self")) -> list[tuple[int, int]]:
+def host_memory(process: Path = Path("/proc/self")) -> tuple[int, int] | None:
+    return None
+
+
+def cgroup_memory_uses(process: Path = Path("/proc/self")) -> list[tuple[int, int]]:
     return []
 
 

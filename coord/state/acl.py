@@ -172,6 +172,9 @@ class AccessLists:
         self.configure(self.feature_level, self.enabled_schemes)  # clears the caches
         return list(self._shared.values())
 
+    def __contains__(self, entries: tuple[ACL, ...]) -> bool:
+        return entries in self._shared
+
     def intern(self, entries: tuple[ACL, ...]) -> AccessList:
         """Return the shared list with exactly these entries, without validating them."""
         acl = self._shared.get(entries)

@@ -7,22 +7,24 @@ counted in expiry ticks, each a tenth of `tickTime`.
 from __future__ import annotations
 
 import logging
+import math
 from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
 from coord.internal.logs import fields
-from coord.limits import CLIENTS_BYTES_MAX, HANDSHAKE_SECONDS
+from coord.limits import HANDSHAKE_SECONDS
 from coord.replica.clients.connection import Connection
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.clients.handshake import Handshakes
+from coord.replica.clients.memory_guard import MemoryUse
 from coord.replica.clients.unreplicated_sessions import LocalSessions
 from coord.replica.interfaces import UNIX_SOCKET_HOST, ConnectionPhase
 from coord.replica.load_warnings import QuotaWarnings
-from coord.replica.log_throttle import RefusalLog
+from coord.replica.log_throttle import LogThrottle, RefusalLog
 from coord.state.acl import SUPER
 from coord.state.reads import READS
-from coord.wire.records import in_hex
+from coord.wire.records import MemoryStatus, in_hex
 
 log = logging.getLogger("coord.server")
 
@@ -32,6 +34,15 @@ RECENT_READ_MS: Final = 10_000
 """How long a client counts as reading after the reply to its last read."""
 MEMORY_CHECK_TICKS: Final = 5
 """The interval at which the clients' memory is summed up, which takes a microsecond per client."""
+COUNTED_PER_MS: Final = 20
+"""While no memory is free, it is summed up more often: at this rate of connections and pending requests."""
+
+_REFUSAL_MESSAGES: Final = {
+    MemoryStatus.FULL: "the data fills the memory, so writes that add data are refused: stop the program "
+    "that adds it, and delete data",
+    MemoryStatus.EXHAUSTED: "the memory is exhausted, so all writes that add data are refused: stop the "
+    "program that adds it, delete data, and restart this server to free its memory",
+}
 
 
 class ConnectedClients:
@@ -46,6 +57,8 @@ class ConnectedClients:
         self._connections_of: Counter[str] = Counter()
         self._pending = PendingHandshakes()
         self._ticks_to_memory_check = MEMORY_CHECK_TICKS
+        self._next_count_ms = 0
+        self._throttle = LogThrottle()
         self._quota_warnings = QuotaWarnings()
         self.refusals = RefusalLog()
 
@@ -154,19 +167,6 @@ class ConnectedClients:
             if context.ticks_left[connection] <= 0:
                 self._on_deadline(connection)
 
-    def _limit_memory(self) -> None:
-        """Close the connections that use the most memory, until the total is within `CLIENTS_BYTES_MAX`."""
-        usage = {connection: connection.memory_bytes for connection in self.connections}
-        total = sum(usage.values())
-        while total > CLIENTS_BYTES_MAX:
-            largest = max(usage, key=usage.__getitem__)
-            log.warning(
-                "a client uses too much memory",
-                extra=fields(client=largest.name, bytes=usage[largest], all_clients=total),
-            )
-            total -= usage.pop(largest)
-            largest.abort("the client uses too much memory")
-
     def close_leaderless(self, leaderless_ms: int) -> None:
         """Close connections so that their clients try another member. An open connection is closed after its
         session timeout without a leader. One that waits for its session is closed after the members' failure
@@ -187,6 +187,44 @@ class ConnectedClients:
             self._context.totals.sessionless_connections_expired += 1
         elif connection.transport is not None:
             connection.transport.close("the client did not read its last reply")
+
+    # -- memory ---------------------------------------------------------------------------------------
+
+    def memory_measured(self, use: MemoryUse) -> None:
+        """Adapt the limits on writes and on connections to a measurement of the server's memory."""
+        context = self._context
+        memory = context.memory
+        was_short = memory.is_short
+        memory.measured(use)
+        if not memory.is_short:
+            context.watches.limit_to(math.inf)
+        elif not was_short or context.now_ms >= self._next_count_ms:
+            self._limit_memory()
+        status = memory.status
+        if status and self._throttle.is_due(kind=status, now_ms=context.now_ms):
+            log.error(
+                _REFUSAL_MESSAGES[status], extra=fields(used_bytes=use.used, limit_bytes=int(use.limit))
+            )
+
+    def _limit_memory(self) -> None:
+        """Keep the clients within their shared limit. Only the largest is refused a watch, or closed."""
+        context = self._context
+        memory = context.memory
+        usage = {connection: connection.memory_bytes for connection in self.connections}
+        total = sum(usage.values())
+        memory.counted(total)
+        while total > memory.clients_bytes_max:
+            largest = max(usage, key=usage.__getitem__)
+            log.warning(
+                "a client uses too much memory",
+                extra=fields(client=largest.name, bytes=usage[largest], all_clients=total),
+            )
+            total -= usage.pop(largest)
+            largest.abort("the client uses too much memory")
+        if memory.is_short:
+            context.watches.limit_to(memory.watches_bytes_max(max(usage.values(), default=0)))
+            counted = sum(1 + connection.outstanding for connection in usage)
+            self._next_count_ms = context.now_ms + counted // COUNTED_PER_MS
 
 
 class PendingHandshakes:

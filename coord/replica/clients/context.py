@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
 from coord.config import Config
 from coord.limits import SMALL_WRITE_BYTES
+from coord.replica.clients.memory_guard import MemoryGuard
 from coord.replica.clients.scheduler import ScheduledConnection, Scheduler
 from coord.replica.clients.session_names import SessionNames
 from coord.replica.clients.session_tracker import SessionTracker
@@ -107,6 +108,7 @@ class ConnectionContext(Generic[Client]):
         self.sessions = SessionTracker(config, peer.my_id)
         self.names = SessionNames(peer, machine, self.sessions)
         self.watches: Watches[Client] = Watches()
+        self.memory = MemoryGuard(machine)
         self.recent = RecentChanges(config.watch_history_size_kb * 1024)
         self.slow_requests = SlowRequests(config.slow_request_ms)
         threshold = config.large_request_threshold
@@ -140,7 +142,10 @@ class ConnectionContext(Generic[Client]):
 
     def must_defer(self, size: int) -> bool:
         """Whether a request of this size must wait for a later iteration. A large request waits if the budget
-        is used up, or in the middle of a long entry, when it could not be executed anyway."""
+        is used up, or in the middle of a long entry, when it could not be executed anyway. Any request waits
+        if this iteration's replies have filled the memory."""
+        if -self.scheduler.budget > self.memory.overdraft:
+            return True
         return size > self.small_write_bytes and not (self._is_consistent and self.scheduler.budget > 0)
 
     def _may_read(self, client: Client) -> bool:

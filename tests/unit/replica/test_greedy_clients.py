@@ -423,7 +423,7 @@ def test_queued_reads_run_between_long_transactions() -> None:
 
 @pytest.fixture
 def small_outbox(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("coord.replica.clients.connection.OUTBOX_BYTES_MAX", 10_000)
+    monkeypatch.setattr("coord.replica.clients.memory_guard.OUTBOX_BYTES_MAX", 10_000)
 
 
 @pytest.mark.slow

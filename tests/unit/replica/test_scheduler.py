@@ -175,7 +175,7 @@ def test_a_large_write_counts_only_until_it_is_answered(behind_a_sync: bool) -> 
 def test_a_silent_client_expires_although_its_replies_and_requests_wait(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("coord.replica.clients.connection.OUTBOX_BYTES_MAX", 1000)
+    monkeypatch.setattr("coord.replica.clients.memory_guard.OUTBOX_BYTES_MAX", 1000)
     member = Member()
     ann = member.open_client()
     ann.connection.transport = None  # nothing is sent any more

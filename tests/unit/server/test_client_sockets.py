@@ -95,7 +95,7 @@ async def test_a_request_at_the_zxid_rollover_is_applied_once() -> None:
 
 @pytest.fixture
 def small_outbox(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("coord.replica.clients.connection.OUTBOX_BYTES_MAX", 10_000)
+    monkeypatch.setattr("coord.replica.clients.memory_guard.OUTBOX_BYTES_MAX", 10_000)
     monkeypatch.setattr("coord.replica.clients.connection.OUTBOX_BYTES_FATAL", 100_000)
 
 

@@ -132,7 +132,7 @@ def test_a_selection_has_the_same_size_in_a_long_queue():
 
 @pytest.mark.parametrize("siblings", [0, 20])
 @pytest.mark.parametrize("obstacle", [None, "name", "no name", "owner", "acl", "later change", "watch limit"])
-def test_a_list_watches_the_callers_newest_child(siblings, obstacle, monkeypatch):
+def test_a_list_watches_the_callers_newest_child(siblings, obstacle):
     log, caller = with_waiters(siblings), Caller()
     log.create("/q/earlier")
     acl = only(Perms.WRITE) if obstacle == "acl" else OPEN
@@ -140,7 +140,7 @@ def test_a_list_watches_the_callers_newest_child(siblings, obstacle, monkeypatch
     if obstacle == "later change":
         log.ok(Op.DELETE, DeleteRequest("/q/earlier", -1))
     if obstacle == "watch limit":
-        monkeypatch.setattr("coord.state.watches.WATCHES_BYTES_MAX", 0)
+        log.watches.limit_to(0)
     name = {"name": "other-", "no name": ""}.get(obstacle, "mine-")
     names, stat, watched = read_selection(log.read(Op.GET_CHILDREN2, request(NEWEST, name=name), caller), 0)
     assert (names, stat) == (select(log, NEWEST), log.stat("/q"))

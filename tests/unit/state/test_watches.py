@@ -263,6 +263,7 @@ def test_an_unknown_kind_of_watch_is_refused(
 
 def test_a_watcher_has_a_bounded_number_of_paths(log: Watching, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("coord.state.watches.WATCHES_BYTES_MAX", 2 * (WATCH_BYTES + 2))
+    log.watches.limit_to(1_000_000)  # The fixed limit is lower.
     a, b = Caller(), Caller()
     assert [log.watch(Op.EXISTS, path, a) for path in ("/1", "/2", "/3")] == [-101, -101, -125]
     assert log.watch(Op.EXISTS, "/2", a) == log.watch(Op.EXISTS, "/3", b) == -101

@@ -1,0 +1,165 @@
+"""Turns measurements of a member's memory into limits on its state and on its clients. Sans-I/O.
+
+A process keeps most of the memory that it frees, so its real use only shows *when* the memory has run short.
+The guard notes the estimated sizes at that moment, and from then on limits those. A deletion thus makes room
+at once. docs/design/memory_limits.md has the rules and their reasons.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final, NamedTuple
+
+from coord.limits import (
+    CLIENTS_BYTES_MAX,
+    EPHEMERALS_WHILE_FULL_MAX,
+    OUTBOX_BYTES_MAX,
+    PIPELINE_BYTES_MAX,
+    REPLY_BYTES_PER_COST,
+)
+from coord.replica.clients.write_growth import WriteGrowth
+from coord.state.machine import Machine
+from coord.wire.records import MemoryStatus
+
+FULL_SHARE: Final = 0.78
+"""From this share of the limit, a large state stops growing."""
+CLIENTS_SHARE: Final = 0.85
+"""The memory below this share is *free*, and clients may take it."""
+EXHAUSTED_SHARE: Final = 0.92
+"""From this share, no write may enlarge the state."""
+
+LARGE_STATE_SHARE: Final = 2 / 3
+INTERPRETER_BYTES: Final = 48 * 1024 * 1024
+"""A state is large if its copies, each with its interpreter and caches, take this share of the limit."""
+
+MARGIN_SHARE: Final = 1 / 32
+"""The clients may always have this share. They must exceed their limit by as much before one is closed."""
+RESERVE_SHARE: Final = 1 / 64
+"""Fenced transactions may add this share when no memory is free. One client may always watch as much."""
+
+CONNECTION_SHARE_OF_ROOM: Final = 1 / 16
+CONNECTION_BYTES_MIN: Final = 64 * 1024
+"""How much of the clients' remaining room one connection's replies may take, and its requests again."""
+
+
+class MemoryUse(NamedTuple):
+    limit: float = math.inf
+    used: int = 0
+    """The real use of the server and its read replicas."""
+    copies: int = 1
+    """The number of those processes, each of which holds the state."""
+
+    @property
+    def bytes_until_full(self) -> float:
+        return self.limit * FULL_SHARE - self.used
+
+
+class MemoryGuard:
+    """Until the first measurement, only the fixed limits apply."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self.use = MemoryUse()
+        self.inspects_writes = False
+        """Whether `refusal` may refuse a write."""
+        self.outbox_bytes_max = OUTBOX_BYTES_MAX
+        self.pipeline_bytes_max = PIPELINE_BYTES_MAX
+        self.overdraft = math.inf
+        """The cost units by which an iteration may exceed its budget before all requests are deferred."""
+        self._state_when_full = math.inf  # the estimate when the use reached `FULL_SHARE`
+        self._state_when_short = math.inf  # the estimate when the free memory ran out
+        self._clients_when_short = math.inf
+        self._clients_bytes = 0
+
+    def measured(self, use: MemoryUse) -> None:
+        """Take a new measurement. If `is_short` is then true, the caller must call `counted` now and then."""
+        has_new_limit = use.limit != self.use.limit
+        self.use = use
+        if has_new_limit or not self.is_short:
+            self._state_when_short = self._clients_when_short = math.inf
+        self.inspects_writes = use.bytes_until_full <= 0
+        if has_new_limit or not self.inspects_writes:
+            self._state_when_full = math.inf
+        if self.inspects_writes and self._state_when_full == math.inf:
+            self._state_when_full = self._machine.estimated_bytes
+        self._limit_connections()
+
+    def counted(self, clients_bytes: int) -> None:
+        """Take the estimated memory of all clients' watches, requests and replies."""
+        self._clients_bytes = clients_bytes
+        if self.is_short and self._state_when_short == math.inf:
+            self._state_when_short = self._machine.estimated_bytes
+            self._clients_when_short = clients_bytes
+        self._limit_connections()
+
+    @property
+    def _free_bytes(self) -> float:
+        return self.use.limit * CLIENTS_SHARE - self.use.used
+
+    @property
+    def is_short(self) -> bool:
+        """Whether no memory is free."""
+        return self._free_bytes <= 0
+
+    # -- the state --------------------------------------------------------------------------------------
+
+    @property
+    def status(self) -> MemoryStatus:
+        if self.use.used >= self.use.limit * EXHAUSTED_SHARE:
+            return MemoryStatus.EXHAUSTED
+        if self._machine.estimated_bytes >= self._state_bytes_max:
+            return MemoryStatus.FULL
+        return MemoryStatus.AVAILABLE
+
+    def refusal(self, session_id: int, op: int, body: bytes) -> MemoryStatus | None:
+        """Return the status because of which this write must be refused, or None if it may pass."""
+        status = self.status
+        if status is MemoryStatus.AVAILABLE:
+            return None
+        growth = WriteGrowth(self._machine.tree, op, body)
+        if not growth.is_positive or (status is MemoryStatus.FULL and self._is_exempt(session_id, growth)):
+            return None
+        return status
+
+    def _is_exempt(self, session_id: int, growth: WriteGrowth) -> bool:
+        """Whether a full member accepts this growth, so that locks work, and begun work can be recorded."""
+        reserve = self.use.limit * RESERVE_SHARE / self.use.copies
+        fenced_bytes_max = max(self._state_when_short, self._state_bytes_max) + reserve
+        if growth.is_fenced and self._machine.estimated_bytes < fenced_bytes_max:
+            return True
+        owned = len(self._machine.tree.ephemerals.get(session_id, ()))
+        has_too_many = growth.ephemerals and owned + growth.ephemerals > EPHEMERALS_WHILE_FULL_MAX
+        return growth.is_small and not has_too_many
+
+    @property
+    def _state_bytes_max(self) -> float:
+        large_state = self.use.limit * LARGE_STATE_SHARE / self.use.copies - INTERPRETER_BYTES
+        return max(self._state_when_full, large_state)
+
+    # -- the clients ------------------------------------------------------------------------------------
+
+    @property
+    def clients_bytes_max(self) -> float:
+        """The memory of all clients above which the largest connection is closed."""
+        return min(CLIENTS_BYTES_MAX, self._shared_limit + self.use.limit * MARGIN_SHARE)
+
+    def watches_bytes_max(self, largest: int) -> float:
+        """Return the limit for one connection's watches, given the memory of the largest connection."""
+        room = max(self._shared_limit - self._clients_bytes, 0)
+        return max(largest + room, self.use.limit * RESERVE_SHARE)
+
+    @property
+    def _shared_limit(self) -> float:
+        """What the clients had when the free memory ran out, less what the state has grown since."""
+        growth = max(self._machine.estimated_bytes - self._state_when_short, 0)
+        return max(self._clients_when_short - growth * self.use.copies, self.use.limit * MARGIN_SHARE)
+
+    def _limit_connections(self) -> None:
+        """The more all connections hold, the less each may add, however many there are."""
+        margin = self.use.limit * MARGIN_SHARE
+        room = self._shared_limit - self._clients_bytes if self.is_short else self._free_bytes
+        room = max(room + margin, 0)
+        allowance = max(room * CONNECTION_SHARE_OF_ROOM, CONNECTION_BYTES_MIN)
+        self.outbox_bytes_max = int(min(allowance, OUTBOX_BYTES_MAX))
+        self.pipeline_bytes_max = int(min(allowance, PIPELINE_BYTES_MAX))
+        self.overdraft = room / REPLY_BYTES_PER_COST

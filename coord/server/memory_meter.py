@@ -1,0 +1,34 @@
+"""Measures the server's memory for its `MemoryGuard`, the more often the less of it is free."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from coord.replica.clients.memory_guard import MemoryUse
+from coord.replica.replica import Replica
+from coord.server.disk.spare_memory import SpareMemory
+
+GROWTH_BYTES_PER_MS: Final = 1024 * 1024
+"""No client makes the server grow faster."""
+INTERVAL_MS_MAX: Final = 1000
+"""This is also the interval between reads of the limit, which take longer than those of the use."""
+
+
+class MemoryMeter:
+    def __init__(self, memory: SpareMemory) -> None:
+        self._memory = memory
+        self._limit = math.inf
+        self._limit_due_ms = 0
+
+    def measure(self, replica: Replica, now_ms: int) -> float:
+        """Pass a measurement to the replica, and return the time at which the next one is due."""
+        if not replica.context.has_ever_joined:  # The state has not reached its size yet.
+            return now_ms
+        memory = self._memory
+        if now_ms >= self._limit_due_ms:
+            self._limit = memory.limit()
+            self._limit_due_ms = now_ms + INTERVAL_MS_MAX
+        use = MemoryUse(self._limit, memory.use(), memory.copies)
+        replica.clients.memory_measured(use)
+        return now_ms + min(use.bytes_until_full / GROWTH_BYTES_PER_MS, INTERVAL_MS_MAX)

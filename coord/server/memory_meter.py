@@ -29,6 +29,6 @@ class MemoryMeter:
         if now_ms >= self._limit_due_ms:
             self._limit = memory.limit()
             self._limit_due_ms = now_ms + INTERVAL_MS_MAX
-        use = MemoryUse(self._limit, memory.use(), memory.copies)
+        use = MemoryUse(self._limit, memory.use(), memory.copies, replica.log_rolling.logged_during_snapshot)
         replica.clients.memory_measured(use)
         return now_ms + min(use.bytes_until_full / GROWTH_BYTES_PER_MS, INTERVAL_MS_MAX)

@@ -156,6 +156,8 @@ class ConnectedClients:
         if context.sessions.is_leader:
             self._quota_warnings.check(context.machine.tree.quotas, context.now_ms)
         self._handshakes.renew_passwords()
+        for connection in context.pacer.tick():
+            connection.resume()
         self._ticks_to_memory_check -= 1
         if not self._ticks_to_memory_check:
             self._ticks_to_memory_check = MEMORY_CHECK_TICKS

@@ -20,6 +20,7 @@ from coord.replica.clients.memory_guard import MemoryGuard
 from coord.replica.clients.scheduler import ScheduledConnection, Scheduler
 from coord.replica.clients.session_names import SessionNames
 from coord.replica.clients.session_tracker import SessionTracker
+from coord.replica.clients.write_pacer import WritePacer
 from coord.replica.load_warnings import SlowRequests
 from coord.replica.members.replica_messages import TouchSessions, send_to_leader
 from coord.replica.stats import ServerStats
@@ -109,6 +110,7 @@ class ConnectionContext(Generic[Client]):
         self.names = SessionNames(peer, machine, self.sessions)
         self.watches: Watches[Client] = Watches()
         self.memory = MemoryGuard(machine)
+        self.pacer = WritePacer[Client](config.expiry_tick_ms)
         self.recent = RecentChanges(config.watch_history_size_kb * 1024)
         self.slow_requests = SlowRequests(config.slow_request_ms)
         threshold = config.large_request_threshold

@@ -25,6 +25,8 @@ FULL_SHARE: Final = 0.78
 """From this share of the limit, a large state stops growing."""
 CLIENTS_SHARE: Final = 0.85
 """The memory below this share is *free*, and clients may take it."""
+SAVES_SHARE: Final = 0.9
+"""Saves may use the memory below this share. The rest is left for the kernel and for the server's growth."""
 EXHAUSTED_SHARE: Final = 0.92
 """From this share, no write may enlarge the state."""
 
@@ -48,6 +50,8 @@ class MemoryUse(NamedTuple):
     """The real use of the server and its read replicas."""
     copies: int = 1
     """The number of those processes, each of which holds the state."""
+    logged_during_snapshot: int = 0
+    """The memory that the log has gained since the snapshot in progress began."""
 
     @property
     def bytes_until_full(self) -> float:
@@ -60,8 +64,10 @@ class MemoryGuard:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self.use = MemoryUse()
+        self.paces_writes = False
+        """Whether the writes during a snapshot have taken half of the memory that is left for it."""
         self.inspects_writes = False
-        """Whether `refusal` may refuse a write."""
+        """Whether a write may be refused or paced."""
         self.outbox_bytes_max = OUTBOX_BYTES_MAX
         self.pipeline_bytes_max = PIPELINE_BYTES_MAX
         self.overdraft = math.inf
@@ -77,11 +83,13 @@ class MemoryGuard:
         self.use = use
         if has_new_limit or not self.is_short:
             self._state_when_short = self._clients_when_short = math.inf
-        self.inspects_writes = use.bytes_until_full <= 0
-        if has_new_limit or not self.inspects_writes:
+        is_nearly_full = use.bytes_until_full <= 0
+        if has_new_limit or not is_nearly_full:
             self._state_when_full = math.inf
-        if self.inspects_writes and self._state_when_full == math.inf:
+        if is_nearly_full and self._state_when_full == math.inf:
             self._state_when_full = self._machine.estimated_bytes
+        self.paces_writes = 2 * use.logged_during_snapshot > max(use.limit * SAVES_SHARE - use.used, 0)
+        self.inspects_writes = is_nearly_full or self.paces_writes
         self._limit_connections()
 
     def counted(self, clients_bytes: int) -> None:

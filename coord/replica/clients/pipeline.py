@@ -52,7 +52,6 @@ class Pipeline:
         """The size of the largest pending large write, or 0. A znode may grow to this size before the reads
         behind the write are answered."""
         self._large_writes: list[int] = []  # the sizes of the pending large writes, in order
-        self._explanations: dict[int, bytes] = {}  # the bodies of the replies to refused writes, by xid
         self.barriers = 0
         self.syncs = 0  # how many of the barriers are syncs
         self.has_noop = False  # whether requests wait for the writes of an earlier connection
@@ -130,13 +129,6 @@ class Pipeline:
     def large_write_added(self, size: int) -> None:
         self._large_writes.append(size)
         self.largest_write = max(size, self.largest_write)
-
-    def explain_refusal(self, xid: int, body: bytes) -> None:
-        """Keep the body for the reply to a write that was replaced with an `Op.ERROR`, which has none."""
-        self._explanations[xid] = body
-
-    def take_explanation(self, xid: int) -> bytes:
-        return self._explanations.pop(xid, b"")
 
     def remove_head(self) -> None:
         """Remove the oldest request, which needs no log entry."""

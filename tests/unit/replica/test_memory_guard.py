@@ -19,6 +19,7 @@ from coord.wire.records import (
     Id,
     MemoryStatus,
     Op,
+    PathRequest,
     PathWatchRequest,
     SetACLRequest,
     SetDataRequest,
@@ -70,9 +71,9 @@ class Filled(Member):
         for number in range(items):
             self.write(*encoded(*create(f"/q/{number}", ITEM)))
 
-    def measure(self, share, limit=LIMIT, copies=1):
+    def measure(self, share, limit=LIMIT, copies=1, logged=0):
         self.replica.context.now_ms += 1000
-        self.replica.clients.memory_measured(MemoryUse(limit, int(share * limit), copies))
+        self.replica.clients.memory_measured(MemoryUse(limit, int(share * limit), copies, logged))
         return self
 
     def write(self, op, body, client=None):
@@ -216,6 +217,29 @@ def test_only_a_client_of_coord_is_told_the_cause(share, status):
     assert [body for _, body in member.client.receive()] == [b"", b""]
 
 
+@pytest.mark.parametrize("barrier", [[], [(Op.SYNC, PathRequest("/"))]])
+def test_refusals_are_answered_in_order_and_do_not_reach_the_log(barrier):
+    member = Filled().measure(0.8)
+    zxid = member.replica.machine.zxid
+    requests = [
+        create("/a"),
+        delete("/q/0"),
+        *barrier,
+        create("/b"),
+        create("/c"),
+        delete("/q/1"),
+        create("/d"),
+    ]
+    xids = [member.client.send(*request) for request in requests]
+    for _ in range(2):
+        member.run_iteration()
+    errors = [REFUSED if op == Op.CREATE else 0 for op, _ in requests]
+    assert [(header.xid, header.err) for header, _ in member.client.receive()] == list(
+        zip(xids, errors, strict=True)
+    )
+    assert member.replica.machine.zxid == zxid + 2
+
+
 def test_the_log_names_the_memory_once_a_minute(caplog):
     member = Filled()
     for share in [0.7] * 10 + [0.8] * 61 + [0.95] * 10:
@@ -312,3 +336,50 @@ def test_a_writer_has_fewer_pending_bytes_when_little_memory_is_free():
     for _ in range(10):
         member.run_iteration()
     assert [header.err for header, _ in member.client.receive()] == [0] * 20
+
+
+# -- pacing -------------------------------------------------------------------------------------------
+
+
+def rewrite(member, count):
+    """Send writes of 100 KB, and return how many are answered before the next expiry tick."""
+    for _ in range(count):
+        member.client.send(*set_data("/q/0", ITEM))
+    for _ in range(50):
+        member.run_iteration()
+    return len(member.client.receive())
+
+
+def test_a_fast_writer_is_paced_while_a_snapshot_falls_behind():
+    member = Filled().measure(0.7, logged=8 * MIB)
+    other = member.open_client()
+    assert rewrite(member, 20) == 5  # 4 MB/s, with ticks of 100 ms
+    assert member.write(*BEGUN_WORK["lock"], other) == 0
+    member.expiry_ticks(1)
+    assert rewrite(member, 0) == 5
+    member.measure(0.7).expiry_ticks(1)
+    assert rewrite(member, 0) == 10
+
+
+def test_a_paced_client_keeps_its_session():
+    member = Filled().measure(0.7, logged=8 * MIB)
+    answered = rewrite(member, 400)
+    for _ in range(80):  # longer than the session's timeout
+        member.expiry_ticks(1)
+        answered += rewrite(member, 0)
+    assert answered == 400
+
+
+def test_nobody_is_paced_while_the_log_fits():
+    assert rewrite(Filled().measure(0.7, logged=7 * MIB), 20) == 20
+
+
+def test_only_the_log_during_a_snapshot_counts():
+    member = Filled()
+    rolling = member.replica.log_rolling
+    with rolling.taking_snapshot():
+        assert rolling.logged_during_snapshot == 0
+        rewrite(member, 10)
+        assert 1_000_000 < rolling.logged_during_snapshot < 1_010_000
+    rewrite(member, 1)
+    assert rolling.logged_during_snapshot == 0

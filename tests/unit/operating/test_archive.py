@@ -135,6 +135,18 @@ def test_the_log_after_a_gap_can_be_restored_from_its_start(tmp_path: Path, earl
         sessions_at(directory, 5)
 
 
+def test_an_update_fails_if_its_snapshots_were_replaced_and_the_next_one_succeeds(tmp_path: Path) -> None:
+    disk, directory = Disk(tmp_path), tmp_path / "archive"
+    disk.write(3)
+    requested = purge_log(disk, 6)
+    disk.write(1)
+    snapshots.purge(disk.snapshots, 1)
+    with pytest.raises(StorageFailed, match="the log needs a snapshot"):
+        archive(directory, disk.snapshots, requested, 0, upto=9)
+    archive(directory, disk.snapshots, disk.write(1), 0, upto=15)
+    assert sessions_at(directory, 15) == 15
+
+
 def test_a_log_without_a_gap_needs_no_older_snapshot(tmp_path: Path) -> None:
     disk, directory = Disk(tmp_path), tmp_path / "archive"
     archive(directory, disk.snapshots, disk.write(3), 0)

@@ -61,12 +61,16 @@ class NoDisk(MemoryDisk):
             await self._wake.wait()
             self._wake = trio.Event()
             while self._queue:
-                batch = self._queue[0]
-                if batch.install is not None:
-                    batch.restored = await in_thread(Machine.restore, batch.install.chunks)
-                self._queue.popleft()
-                self.busy = bool(self._queue)
-                persisted(batch.ticket)
+                persisted(await self._complete_next())
+
+    async def _complete_next(self) -> int:
+        """Return only the batch's ticket, so that `run` does not keep the chunks of a snapshot alive."""
+        batch = self._queue[0]
+        if batch.install is not None:
+            batch.restored = await in_thread(Machine.restore, batch.install.chunks)
+        self._queue.popleft()
+        self.busy = bool(self._queue)
+        return batch.ticket
 
 
 async def serve_read_replica(config: Config) -> None:

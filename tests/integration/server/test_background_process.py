@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from coord.internal.child_python import child_environment, module_command
+from coord.internal.system.posix.cgroups import is_killed_as_group
 from coord.server.disk.code_version import code_hash
 from tests.support.waiting import wait_until
 
@@ -22,6 +23,9 @@ REQUESTS = {
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has oom_score_adj")
+@pytest.mark.skipif(
+    is_killed_as_group(Path("/proc/self")), reason="the server would be killed with its child"
+)
 @pytest.mark.parametrize(
     "module",
     [

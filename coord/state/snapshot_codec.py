@@ -9,7 +9,7 @@ the order of the znodes that use them. The storage layer adds the file format an
   enabled authentication schemes. Format 5 adds ``[whether new sessions get the password that ZooKeeper would
   compute, [ids of the sessions that have one]]``. The format written is the feature level, capped at
   `FORMAT`, so that older versions can read the snapshot for as long as possible.
-- The next chunks each have up to `NODES_PER_CHUNK` znodes or `SNAPSHOT_CHUNK_BYTES` of data. They are sorted
+- The next chunks each have up to `NODES_PER_CHUNK` znodes or `SNAPSHOT_CHUNK_BYTES`. They are sorted
   by path, so parents precede their children. Each znode is a *row*: ``[path, data, ACL index, czxid, mzxid,
   ctime, mtime, version, aversion, owner, creates, pzxid, lifetime]``. `owner` is the ephemeral owner,
   `creates` counts the children ever created, and `lifetime` is the TTL in ms, 0 for a container, -2 for an
@@ -149,13 +149,21 @@ def encode_rows(rows: Iterable[list[Any]]) -> Iterator[bytes]:
     size = 0
     for row in rows:
         collected.append(row)
-        size += len(row[1] or b"")
+        size += len(row[0]) + len(row[1] or b"")
         if len(collected) == NODES_PER_CHUNK or size >= SNAPSHOT_CHUNK_BYTES:
             yield cbor2.dumps(collected)
             collected = []
             size = 0
     if collected:
         yield cbor2.dumps(collected)
+
+
+def count_rows(chunk: bytes) -> int:
+    """Return the length of a chunk's CBOR array without decoding its items, up to `NODES_PER_CHUNK`."""
+    length = int.from_bytes(chunk[:1]) & 0x1F
+    if length >= 24:  # The values 24 to 27 say that 1, 2, 4 or 8 further bytes have the length.
+        length = int.from_bytes(chunk[1 : 1 + 2 ** (length - 24)])
+    return min(length, NODES_PER_CHUNK)
 
 
 def encode_trailer(znodes: int, digest: int) -> bytes:

@@ -17,13 +17,15 @@ from weakref import finalize
 from coord.errors import ProtocolError
 from coord.limits import ZNODE_BYTES
 from coord.server.disk.spare_memory import SpareMemory
-from coord.state.snapshot_codec import NODES_PER_CHUNK, SnapshotScanner
+from coord.state.snapshot_codec import SnapshotScanner, count_rows
 from coord.storage import snapshots
 from coord.storage.files import RestartRequired
 from coord.wire.peer_codec import ChunkCollector
 
 CHUNKS_PER_WRITE: Final = 2
 """How many chunks move to the file when one arrives. Moving all at once could block the event loop."""
+HEADER_EXPANSION: Final = 25
+"""The memory for the sessions and ACLs of a header, as a multiple of their encoded size."""
 
 
 class SnapshotSaved(RestartRequired):
@@ -43,10 +45,11 @@ class ReceivedChunks(ChunkCollector):
         self._spooled: SpooledChunks | None = None
 
     def add(self, chunk: bytes) -> None:
-        if not self.count:
-            self._available = self._memory.available()
+        if self.count:
+            self._available -= 2 * len(chunk) + count_rows(chunk) * ZNODE_BYTES  # the chunk, and its znodes
+        else:
+            self._available = self._memory.available() - HEADER_EXPANSION * len(chunk)
         super().add(chunk)
-        self._available -= 2 * len(chunk) + NODES_PER_CHUNK * ZNODE_BYTES  # the chunk, and its znodes
         if self._available < 0:
             self._spooled = self._spooled or SpooledChunks(self._directory, self._keep, self.chunks)
             self._spooled.write_some()

@@ -51,9 +51,9 @@ def chunks(monkeypatch) -> list[bytes]:
     return list(log.machine.snapshot())
 
 
-def reader_with(directory: Path, spare_mib: float) -> MessageReader:
-    """Each chunk counts as 0.6 MiB."""
-    memory = SpareMemory(LimitedMemory(limit=1000 * MIB, used=int((900 - spare_mib) * MIB)), Config())
+def reader_with(directory: Path, spare_kb: int) -> MessageReader:
+    """The header of `chunks` counts as about 2 KB, and each later chunk as 1.5 KB."""
+    memory = SpareMemory(LimitedMemory(limit=1000 * MIB, used=900 * MIB - spare_kb * 1000), Config())
     return MessageReader(FROM_LEADERS, collector=ReceivedChunks(directory / SNAPSHOT_DIR, KEEP, memory))
 
 
@@ -82,9 +82,9 @@ def test_with_room_the_chunks_stay_in_memory(tmp_path, chunks):
     assert not files_in(tmp_path)
 
 
-@pytest.mark.parametrize("spare_mib", [0, 3, 7], ids=["from the start", "in the middle", "near the end"])
-def test_without_room_the_snapshot_is_saved_before_the_restart(tmp_path, chunks, spare_mib):
-    (snapshot,) = reader_with(tmp_path, spare_mib).receive(b"".join(frames_for(chunks)))
+@pytest.mark.parametrize("spare_kb", [0, 9, 19], ids=["from the start", "in the middle", "near the end"])
+def test_without_room_the_snapshot_is_saved_before_the_restart(tmp_path, chunks, spare_kb):
+    (snapshot,) = reader_with(tmp_path, spare_kb).receive(b"".join(frames_for(chunks)))
     assert members_in(snapshot.chunks) == MEMBERS
     log = old_log()
     with pytest.raises(SnapshotSaved):
@@ -95,8 +95,18 @@ def test_without_room_the_snapshot_is_saved_before_the_restart(tmp_path, chunks,
     assert len(files_in(tmp_path / SNAPSHOT_DIR)) == 1
 
 
+def test_a_chunk_of_few_large_znodes_counts_as_only_those(tmp_path):
+    log = Applier()
+    for number in range(10):
+        log.create(f"/{number}", bytes(MIB // 2))
+    chunks = list(log.machine.snapshot())
+    assert len(chunks) > 10
+    snapshot, _ = reader_with(tmp_path, 11_000).receive(b"".join(frames_for(chunks)))
+    assert snapshot.chunks == tuple(chunks)
+
+
 def test_the_chunks_move_to_the_disk_a_few_at_a_time(tmp_path, chunks):
-    reader = reader_with(tmp_path, 3)
+    reader = reader_with(tmp_path, 9)
     in_memory = [0]
     for frame in frames_for(chunks)[:-2]:
         reader.receive(frame)

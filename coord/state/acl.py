@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
@@ -23,6 +24,7 @@ from zlib import crc32
 
 from coord.errors import ErrorCode
 from coord.internal.patterns import repeated
+from coord.limits import ACL_BYTES, ACL_COPIES, ACL_ENTRY_BYTES, WIDE_CHARACTER_BYTES
 from coord.state import feature_levels
 from coord.state.refused import Refused
 from coord.wire.digest_ids import digest_id, hash_credentials
@@ -148,6 +150,32 @@ class AccessList:
         return entries
 
 
+@dataclass(slots=True)
+class _Total:
+    size: int = 0
+
+
+class _InternedList(AccessList):
+    """A list that adds its estimated memory, including its indexes, to a total while it exists."""
+
+    __slots__ = ("_bytes", "_total")
+
+    def __init__(self, entries: tuple[ACL, ...], total: _Total) -> None:
+        super().__init__(entries)
+        wide_characters = sum(len(identity.id) for _, identity in entries if not identity.id.isascii())
+        self._bytes = (
+            ACL_BYTES
+            + ACL_ENTRY_BYTES * len(entries)
+            + ACL_COPIES * len(self.encoded)
+            + WIDE_CHARACTER_BYTES * wide_characters
+        )
+        self._total = total
+        total.size += self._bytes
+
+    def __del__(self) -> None:
+        self._total.size -= self._bytes
+
+
 class AccessLists:
     """Validates and interns the access lists of one tree."""
 
@@ -155,6 +183,8 @@ class AccessLists:
         self.feature_level = feature_levels.FIRST
         self.enabled_schemes: frozenset[str] = frozenset()
         """The `OPTIONAL_SCHEMES` that the ensemble can authenticate."""
+        self.memory = _Total()
+        """The estimated memory of all interned lists."""
         self._shared: WeakValueDictionary[tuple[ACL, ...], AccessList] = WeakValueDictionary()
         self._raw: dict[bytes, AccessList] = {}  # caches `from_wire` for lists without "auth"
         self._caller: Identities | None = None
@@ -179,7 +209,7 @@ class AccessLists:
         """Return the shared list with exactly these entries, without validating them."""
         acl = self._shared.get(entries)
         if acl is None:
-            acl = self._shared[entries] = AccessList(entries)
+            acl = self._shared[entries] = _InternedList(entries, self.memory)
         return acl
 
     def fixup(self, entries: Sequence[ACL], identities: Identities) -> AccessList:

@@ -35,12 +35,14 @@ from coord.limits import FEATURE_LEVEL_MAX, SNAPSHOT_CHUNK_BYTES
 from coord.state.acl import AccessList
 from coord.state.node import NO_LIFETIME, Node, hash_of, pack_first, pack_second
 from coord.state.sessions import Sessions
-from coord.state.tree import DIGEST_MASK, Tree
+from coord.state.tree import DIGEST_MASK, Tree, count_wide_characters
 from coord.wire.paths import ROOT, parent_of
 from coord.wire.records import ACL, Id
 
 FORMAT: Final = 5
 NODES_PER_CHUNK: Final = 1000
+_SHARED_MAX: Final = 20_000
+"""How many zxids and times a loader remembers. If nearly all differ, their index would rival the znodes."""
 
 # fmt: off
 DECODE_ERRORS = (
@@ -247,6 +249,8 @@ class TreeLoader:
         """Add znodes, parents first. Raises `ProtocolError`, or one of `DECODE_ERRORS` for a wrong type."""
         nodes = self._tree.nodes
         acls = self._acls
+        if len(self._shared) > _SHARED_MAX:
+            self._shared.clear()
         share = self._shared.setdefault
         new = Node.__new__
         size = lows = middles = highs = first_crc = second_crc = 0
@@ -289,6 +293,7 @@ class TreeLoader:
             highs += crc32(name, second_crc)
             size += len(path) + len(data or b"")
         self._tree.data_bytes += size
+        self._tree.wide_characters += count_wide_characters([row[0] for row in rows])
         self._count += len(rows)
         self._fingerprint += (highs << 64) + (middles << 32) + lows
         self._link(rows)

@@ -71,7 +71,7 @@ REASONS: dict[str, dict[tuple[str, str], str]] = {
     },
     "coord.state.tree": {
         ("BUILT_IN", "set"): "the set is only searched or sorted",
-        ("pack_names", "set"): INTEGERS,
+        ("_pack_piece", "set"): INTEGERS,
     },
     "coord.state.writes": {
         ("_create_siblings", "isalnum"): (

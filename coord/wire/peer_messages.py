@@ -29,7 +29,8 @@ the link breaks.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntEnum
 
 from coord.wire.quick_dataclass import QuickDataclass
@@ -122,11 +123,24 @@ class Truncate(LinkMessage, frozen=True):
     zxid: int
 
 
+class ChunksOnDisk(Iterable[bytes]):
+    """The chunks of a received snapshot that does not fit into memory. They can be iterated repeatedly."""
+
+    @abstractmethod
+    def save(self, zxid: int, with_progress: Callable[[Iterable[bytes]], Iterator[bytes]]) -> None:
+        """Verify that this is the state at `zxid`, and make it durable. Raises `ProtocolError` or
+        `StorageFailed`."""
+
+    @abstractmethod
+    def purge_older(self) -> None:
+        """Delete the surplus snapshots, which would accumulate if a catch-up needs several."""
+
+
 class Install(LinkMessage, frozen=True):
     """A complete snapshot of the state at `zxid`."""
 
     zxid: int
-    chunks: Iterable[bytes]  # can be iterated repeatedly
+    chunks: Sequence[bytes] | ChunksOnDisk
 
 
 class Append(LinkMessage, frozen=True):

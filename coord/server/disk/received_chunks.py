@@ -8,7 +8,7 @@ right after an ordinary installation.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 from typing import Final
@@ -21,6 +21,7 @@ from coord.state.snapshot_codec import SnapshotScanner, count_rows
 from coord.storage import snapshots
 from coord.storage.files import RestartRequired
 from coord.wire.peer_codec import ChunkCollector
+from coord.wire.peer_messages import ChunksOnDisk
 
 CHUNKS_PER_WRITE: Final = 2
 """How many chunks move to the file when one arrives. Moving all at once could block the event loop."""
@@ -54,14 +55,14 @@ class ReceivedChunks(ChunkCollector):
             self._spooled = self._spooled or SpooledChunks(self._directory, self._keep, self.chunks)
             self._spooled.write_some()
 
-    def take(self) -> Iterable[bytes]:
+    def take(self) -> Sequence[bytes] | ChunksOnDisk:
         if self._spooled is None:
             return super().take()
         self.is_closed = True  # The later entries would only fill the memory. They are sent again.
         return self._spooled
 
 
-class SpooledChunks:
+class SpooledChunks(ChunksOnDisk):
     """The chunks of a snapshot, of which the first ones are in its temporary file. That file is deleted with
     this object, unless `save` has completed it."""
 
@@ -84,8 +85,6 @@ class SpooledChunks:
             self._writer.write([self._unwritten.popleft()], sync=False)
 
     def save(self, zxid: int, with_progress: Callable[[Iterable[bytes]], Iterator[bytes]]) -> None:
-        """Verify that this is the state at `zxid`, and make it durable. Raises `ProtocolError` or
-        `StorageFailed`."""
         if zxid != self._zxid:
             raise ProtocolError(f"expected the snapshot at zxid {zxid:#x}, but got that at {self._zxid:#x}")
         scanner = SnapshotScanner()
@@ -97,5 +96,4 @@ class SpooledChunks:
         self._writer.finish(scanner.digest)
 
     def purge_older(self) -> None:
-        """Delete the surplus snapshots, which would accumulate if a catch-up needs several."""
         snapshots.purge(self._directory, self._keep)

@@ -44,7 +44,7 @@ from coord.replica import iteration
 from coord.replica.stats import ServerStats
 from coord.server.disk.disk_monitor import DiskActivity, DiskMonitor
 from coord.server.disk.free_space import FreeSpace
-from coord.server.disk.received_chunks import SnapshotSaved, SpooledChunks
+from coord.server.disk.received_chunks import SnapshotSaved
 from coord.server.threads import in_thread, start_in_thread
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
@@ -52,7 +52,7 @@ from coord.storage.files import SNAPSHOT_DIR
 from coord.storage.log import Log, MemoryLog
 from coord.storage.pinned_directories import PinnedDirectories
 from coord.storage.segments import Segment
-from coord.wire.peer_messages import Install, Proposal
+from coord.wire.peer_messages import ChunksOnDisk, Install, Proposal
 from coord.zab.interfaces import Epochs, Fetch, WriteBatch
 
 T = TypeVar("T")
@@ -165,7 +165,7 @@ def _install(
     The snapshot must be durable before the log that it replaces is cleared (ZOOKEEPER-2872).
     """
     chunks = snapshot.chunks
-    if isinstance(chunks, SpooledChunks):
+    if isinstance(chunks, ChunksOnDisk):
         assert directory is not None
         chunks.save(snapshot.zxid, activity.with_progress)
         metadata_files.save_extent(directory, snapshot.zxid)

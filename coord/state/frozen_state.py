@@ -34,15 +34,23 @@ class EncodingFailed(CoordError):
 
 
 class FrozenStates:
-    """The frozen states of one server. Their copies share `capacity` bytes."""
+    """The frozen states of one server. Their copies share one capacity."""
 
     def __init__(self) -> None:
-        self.capacity = math.inf
+        self._capacity = math.inf
         self._states: list[FrozenState] = []
 
     @property
     def used(self) -> int:
         return sum(state.copied_bytes for state in self._states)
+
+    def set_capacity(self, size: float) -> None:
+        self._capacity = max(size, 0)
+        self._enforce_capacity()
+
+    def _enforce_capacity(self) -> None:
+        while self.used > self._capacity:
+            max(self._states, key=lambda state: state.copied_bytes).abandon(_OUT_OF_MEMORY)
 
     @contextmanager
     def freeze(self, machine: Machine) -> Iterator[FrozenState]:
@@ -51,8 +59,8 @@ class FrozenStates:
         listeners = machine.tree.before_change
 
         def before_change(path: str) -> None:
-            if state.keep(path) and self.used > self.capacity:
-                max(self._states, key=lambda other: other.copied_bytes).abandon(_OUT_OF_MEMORY)
+            if state.keep(path):
+                self._enforce_capacity()
 
         self._states.append(state)
         listeners.append(before_change)

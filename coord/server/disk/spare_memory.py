@@ -1,26 +1,38 @@
-"""Decides whether a second copy of the state fits into memory. If not, callers take a path that needs none.
+"""Measures a server's memory, and divides what is spare among its snapshots, backups and catch-ups.
 
-Those paths report no error, so the estimates may be rough. docs/design/memory_limits.md has the rules.
+If a second copy of the state does not fit, callers take a route that needs none. Those routes report no
+error, so an estimate may be too high. docs/design/memory_limits.md has the rules.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final, NamedTuple
+
+import trio
 
 from coord.config import Config
 from coord.internal.system import resources
+from coord.internal.tasks import background_task
 from coord.limits import SNAPSHOT_CHUNK_BYTES
+from coord.server.disk.background_process import ProcessFailed
 from coord.state.frozen_state import FrozenState, FrozenStates
 from coord.state.machine import Machine
 
 USABLE_SHARE: Final = 0.9
 """The rest of a limit is left for the kernel and for the server's growth."""
 MINIMUM_SHARE: Final = 1 / 16
-"""Work that has no alternative may always use this share of the limit. A process rarely returns the memory
-that it has freed, so its resident size overstates its use."""
+"""Work that has no alternative may use this share of the limit even if nothing is spare. A process rarely
+returns the memory that it has freed, so its resident size overstates its use."""
+FREE_SHARE: Final = 1 / 4
+"""That minimum never exceeds this share of the memory that is really free."""
+CRITICAL_SHARE: Final = 0.05
+"""A child is ended when less than this share of a limit is free."""
+CHECK_SECONDS: Final = 0.1
+"""The interval between measurements while a child or a frozen state exists."""
 CHILD_BYTES: Final = 48 * 1024 * 1024
 """The size of a child's interpreter and buffers."""
 BUFFERED_CHUNKS: Final = 3
@@ -55,6 +67,14 @@ class _Pool(NamedTuple):
     size: float
     used: int
 
+    @property
+    def free(self) -> float:
+        return self.size - self.used
+
+    @property
+    def spare(self) -> float:
+        return self.size * USABLE_SHARE - self.used
+
 
 class SpareMemory:
     """The memory of one server, and the part of it that its snapshots, backups and catch-ups share."""
@@ -65,7 +85,7 @@ class SpareMemory:
         self._system = system
         self._config = config
         self._frozen = FrozenStates()
-        self._reserved = 0  # for the running children, which may not have taken that memory yet
+        self._reserved = 0  # the estimated size of the running children
 
     @property
     def copies(self) -> int:
@@ -83,22 +103,26 @@ class SpareMemory:
         """Return the anonymous resident memory of the server and its read replicas, or 0 if it is unknown."""
         return self._system.memory_use(self.other_pids)
 
-    def _pools(self) -> list[_Pool]:
+    def _pools(self, unmeasured: int = 0) -> list[_Pool]:
         """Measure the memory under the server's own limit, in each cgroup, and on the host. A configured
-        limit overrides the lower ones."""
+        limit overrides the lower ones. `unmeasured` is the memory that children may not have taken yet."""
         limit = self.limit()
         use = self.use()
-        pools = [_Pool(limit, use)]
-        pools += (_Pool(size, used) for size, used in self._system.cgroup_memory_uses() if size >= limit)
+        pools = [_Pool(limit, use + self._reserved)]  # The other pools measure the children.
+        pools += (
+            _Pool(size, used + unmeasured)
+            for size, used in self._system.cgroup_memory_uses()
+            if size >= limit
+        )
         if host := self._system.host_memory():
             total, available = host
             if total >= limit:  # A tenth of the whole host would be too large a reserve.
-                pools.append(_Pool(use + available, use))
+                pools.append(_Pool(use + available, use + unmeasured))
         return pools
 
     def available(self) -> float:
         """Return how much more memory may be used."""
-        return min(pool.size * USABLE_SHARE - pool.used for pool in self._pools()) - self._reserved
+        return min(pool.spare for pool in self._pools(self._reserved))
 
     def room_of_follower(self) -> float:
         """Return the memory that a follower has for missed entries, if its limit and its use equal this
@@ -106,33 +130,56 @@ class SpareMemory:
         limit = self.limit()
         return max(limit - self.use(), limit * MINIMUM_SHARE)
 
-    @contextmanager
-    def reserve_for_child(self, state_bytes: int) -> Iterator[bool]:
-        """Yield whether a child with a state of this size fits. If so, the block reserves that memory."""
+    def has_room_for_child(self, state_bytes: int) -> bool:
+        """Return whether a child with a state of this size fits, and leaves a frozen state its minimum."""
         needed = CHILD_BYTES + state_bytes
-        if needed + self.limit() * MINIMUM_SHARE > self.available():
-            yield False
-            return
+        return all(needed + pool.size * MINIMUM_SHARE <= pool.spare for pool in self._pools(self._reserved))
+
+    @asynccontextmanager
+    async def reserve_for_child(self, state_bytes: int) -> AsyncIterator[None]:
+        """Reserve a child's memory during the block. If the memory fills up, the block is cancelled, and
+        raises `ProcessFailed`. Entering is not a checkpoint."""
+        needed = CHILD_BYTES + state_bytes
         self._reserved += needed
         try:
-            self._limit_copies(0)
-            yield True
+            self._limit_copies()
+            async with background_task(partial(_repeat, self._check_child)):
+                yield
         finally:
             self._reserved -= needed
 
-    def freeze(self, machine: Machine) -> AbstractContextManager[FrozenState]:
-        """Like `FrozenStates.freeze`, with the memory that is available now."""
+    def _check_child(self) -> None:
+        if any(pool.free < pool.size * CRITICAL_SHARE for pool in self._pools()):
+            raise ProcessFailed("the server has ended the child process, because the memory is nearly full")
+
+    @asynccontextmanager
+    async def freeze(self, machine: Machine) -> AsyncIterator[FrozenState]:
+        """Like `FrozenStates.freeze`, within the memory that is spare. Entering is not a checkpoint."""
         chunk_bytes = min(SNAPSHOT_CHUNK_BYTES, machine.estimated_bytes)
         self._limit_copies(BUFFERED_CHUNKS * chunk_bytes + LISTED_PATH_BYTES * len(machine.tree.nodes))
-        return self._frozen.freeze(machine)
+        with self._frozen.freeze(machine) as frozen:
+            async with background_task(partial(_repeat, self._limit_copies)):
+                yield frozen
 
-    def _limit_copies(self, other_bytes: int) -> None:
-        """Let the frozen states' copies use the available memory, except for `other_bytes`."""
-        capacity = self._frozen.used + self.available() - other_bytes
-        self._frozen.capacity = max(capacity, self.limit() * MINIMUM_SHARE)
+    def _limit_copies(self, buffer_bytes: int = 0) -> None:
+        """Measure how much the frozen states may copy. `buffer_bytes` are about to be allocated."""
+        copied = self._frozen.used
+        pools = [_Pool(size, used - copied + buffer_bytes) for size, used in self._pools()]
+        self._frozen.set_capacity(min(map(_room_for_copies, pools)))
 
     def release(self, machine: Machine) -> None:
         """Free the znodes of a server that has stopped. Tasks outside the server, such as a backup over HTTP,
         may still refer to it while the next server loads its state."""
         self._frozen.abandon("the server has stopped")
         machine.tree.discard_znodes()
+
+
+def _room_for_copies(pool: _Pool) -> float:
+    minimum = min(pool.size * MINIMUM_SHARE, pool.free * FREE_SHARE)
+    return max(pool.spare, minimum)
+
+
+async def _repeat(check: Callable[[], None]) -> None:
+    while True:
+        await trio.sleep(CHECK_SECONDS)
+        check()

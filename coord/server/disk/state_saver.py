@@ -106,7 +106,7 @@ class StateSaver:
                 await self._reach_end_of_segment()
             await self._wait_until(lambda: replica.machine.zxid >= min_zxid, "the log is not applied")
             await wait_until_consistent(replica)
-            with self._memory.freeze(replica.machine) as frozen:
+            async with self._memory.freeze(replica.machine) as frozen:
                 # Recovery would discard a log that ends before the snapshot.
                 history = replica.peer.history
                 await self._wait_until(lambda: history.durable >= frozen.zxid, "the log is not durable")

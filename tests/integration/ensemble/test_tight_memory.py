@@ -1,4 +1,4 @@
-"""Three real members that have no memory for a second copy of their state. `pytest -s` shows the figures."""
+"""Real members that have no memory for a second copy of their state. `pytest -s` shows the figures."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ import pytest
 import trio
 
 import coord
+from coord.client.backup import BackupPull
 from coord.internal.tasks import background_task
 from coord.wire.server_status import parse_status
 from tests.support.cgroups import Cgroup, memory_cgroups
@@ -209,6 +210,73 @@ async def test_members_at_75_percent_of_their_limits_survive(tmp_path: Path, siz
     config.write_text(f"dataDir={tmp_path / 'restored'}\nclientPort={ensemble.port(1)}\n")
     restored = await run_coord("restore", tmp_path / "backup", config)
     assert f"restored: {writer.count + OTHER_ZNODES} znodes" in restored
+
+
+@asynccontextmanager
+async def single_member(directory: Path, **config: str) -> AsyncIterator[Scenario]:
+    """Yield a member with ample memory and a writer of large znodes. The kernel must kill no process."""
+    config["standaloneEnabled"] = "false"
+    with memory_cgroups(1, 8 * LIMIT) as groups, time_limit("the end of the test", TEST_SECONDS):
+        ensemble = EnsembleProcesses(directory, 1, config, launchers={1: groups[0].launcher})
+        async with ensemble, ensemble.connect() as zk:
+            await zk.create("/data")
+            scenario = Scenario(ensemble, groups, Writer(zk, 50_000))
+            async with scenario.step("the test"):
+                yield scenario
+
+
+async def tighten(scenario: Scenario, share: float) -> None:
+    """Lower the limit of a `single_member`, so that it uses this share while it has no child."""
+    (group,) = scenario.groups
+    processes = group.directory / "cgroup.procs"
+    await scenario.ensemble.until(lambda: len(processes.read_text().split()) == 1, "the children end")
+    group.set_limit(round(group.used() / share))
+
+
+async def pull_slowly(zk: coord.Client) -> None:
+    """Take one backup after another, whether or not they succeed."""
+    while True:
+        pull = BackupPull(zk)
+        with suppress(coord.OperationTimeout):
+            for _ in range(TEST_SECONDS):
+                await trio.sleep(0.5)
+                if not await pull.receive():
+                    break
+
+
+@pytest.mark.parametrize(
+    ("znodes", "share", "snap_count"),
+    [(3000, 0.93, 100_000), (1200, 0.75, 200)],
+    ids=["nearly full", "beside snapshots under a small limit"],
+)
+async def test_a_member_survives_slow_backups(
+    tmp_path: Path, znodes: int, share: float, snap_count: int
+) -> None:
+    async with (
+        single_member(tmp_path, snapCount=str(snap_count)) as scenario,
+        scenario.ensemble.connect() as zk,
+    ):
+        writer = scenario.writer
+        while writer.count < znodes:
+            await writer.create_more()
+        await tighten(scenario, share)
+        async with background_task(lambda: writer.rewrite(2 * MB)), background_task(lambda: pull_slowly(zk)):
+            await scenario.write(40 * MB)
+
+
+async def test_a_child_is_not_started_if_distinct_acls_do_not_fit_twice(tmp_path: Path) -> None:
+    async with single_member(tmp_path, snapCount="500") as scenario:
+        zk = scenario.writer.zk
+        for batch in range(100):
+            async with zk.transaction() as transaction:
+                for number in range(1000 * batch, 1000 * (batch + 1)):
+                    acl = [coord.ACL(31, coord.Id("digest", f"{user}{number}:{'h' * 28}")) for user in "abc"]
+                    transaction.create(f"/data/{number}", acl=acl)
+        await tighten(scenario, 0.55)
+        for _ in range(500):
+            await zk.set("/data", b"")
+        await scenario.ensemble.until(lambda: snapshot_history(scenario.ensemble, 1).saves, "a save")
+        assert not snapshot_history(scenario.ensemble, 1).errors
 
 
 async def test_saving_a_million_znodes_causes_no_election_and_ends_no_session(tmp_path: Path) -> None:

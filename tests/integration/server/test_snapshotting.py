@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from coord.internal.child_python import child_environment
+from coord.replica.log_rolling import DueSnapshot
 from coord.server.disk.background_process import ProcessFailed, run_module
 from coord.server.disk.code_version import code_hash
-from coord.server.disk.maintenance import _build_snapshot
+from coord.server.disk.maintenance import _build_in_child, _Superseded
 from coord.server.disk.writer import MemoryDisk
 from coord.state.machine import Machine
 from coord.storage import snapshots
@@ -29,7 +30,8 @@ async def test_an_installed_snapshot_replaces_the_one_that_is_due(tmp_path: Path
     machine.zxid = 10
     snapshots.save(tmp_path, machine.zxid, machine.digest, machine.snapshot())
     digest_before = machine.digest + 1
-    assert await _build_snapshot(MemoryDisk(MemoryLog()), tmp_path, 5, digest_before, 1) is None
+    with pytest.raises(_Superseded):
+        await _build_in_child(MemoryDisk(MemoryLog()), tmp_path, DueSnapshot(5, digest_before, 0), 1)
 
 
 async def test_a_child_that_exits_without_output_is_reported_as_killed(monkeypatch, tmp_path: Path) -> None:

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import math
+from contextlib import nullcontext
 from dataclasses import dataclass
 
 import pytest
+import trio
 
 from coord.config import Config, Member
 from coord.limits import SEGMENT_BYTES_TARGET, SNAPSHOT_ENTRIES
 from coord.operating.readers.processes import read_replica_config
 from coord.replica.log_rolling import LogRolling
-from coord.server.disk.spare_memory import SpareMemory
+from coord.server.disk.background_process import ProcessFailed
+from coord.server.disk.spare_memory import CHECK_SECONDS, SpareMemory
 from coord.state.frozen_state import EncodingFailed
 from coord.state.machine import Machine
 from coord.wire.log_entry import Batch
@@ -48,13 +51,17 @@ class Host(LimitedMemory):
     [(1024, 400, 255, True), (260, 155, 100, False), (1024, 900, 1, False)],
 )
 def test_a_child_needs_room_for_the_state(limit, used, state, fits):
-    with memory_with(limit, used).reserve_for_child(state * MIB) as result:
-        assert result == fits
+    assert memory_with(limit, used).has_room_for_child(state * MIB) == fits
 
 
 def test_the_hosts_memory_is_a_limit_too():
-    with SpareMemory(Host(own_use=HOST * 6 // 10), Config()).reserve_for_child(HOST // 2) as fits:
-        assert not fits
+    assert not SpareMemory(Host(own_use=HOST * 6 // 10), Config()).has_room_for_child(HOST // 2)
+
+
+@pytest.mark.parametrize(("available", "fits"), [(1000, True), (150, False)])
+def test_a_child_needs_only_its_own_room_on_a_host_that_others_keep_nearly_full(available, fits):
+    memory = SpareMemory(Host(own_use=150 * MIB, available=available * MIB), Config())
+    assert memory.has_room_for_child(100 * MIB) == fits
 
 
 def test_other_programs_reduce_the_spare_memory_but_are_neither_limit_nor_use():
@@ -79,17 +86,16 @@ def test_a_read_replica_has_the_limit_and_the_copies_of_its_server():
 
 def test_everything_fits_if_the_system_reports_no_limit():
     memory = SpareMemory(Host(limit=0), Config())
-    with memory.reserve_for_child(HOST) as fits:
-        assert fits
+    assert memory.has_room_for_child(HOST)
     assert memory.room_of_follower() == math.inf
 
 
-def test_two_children_do_not_get_the_same_memory():
-    memory = memory_with(1024, 400)
-    with memory.reserve_for_child(255 * MIB) as first, memory.reserve_for_child(255 * MIB) as second:
-        assert (first, second) == (True, False)
-    with memory.reserve_for_child(255 * MIB) as later:
-        assert later
+@pytest.mark.parametrize(("used", "others"), [(400, 0), (0, 400)])
+async def test_two_children_do_not_get_the_same_memory(used, others):
+    memory = memory_with(1024, used, others)
+    async with memory.reserve_for_child(255 * MIB):
+        assert not memory.has_room_for_child(255 * MIB)
+    assert memory.has_room_for_child(255 * MIB)
 
 
 def test_a_followers_room_ignores_the_other_processes_of_a_cgroup():
@@ -110,13 +116,13 @@ def rewrite(log: Applier, numbers: range) -> None:
         log.ok(Op.SET_DATA, SetDataRequest(f"/{number}", b"new", -1))
 
 
-def test_two_saves_share_the_memory_and_the_one_with_more_copies_fails():
+async def test_two_saves_share_the_memory_and_the_one_with_more_copies_fails():
     log = large_znodes(8)
-    memory = memory_with(64, 64)  # The copies get 4 MiB.
-    with memory.freeze(log.machine) as backup:
+    memory = memory_with(160, 144)  # The copies get a quarter of 16 MiB, less the buffers.
+    async with memory.freeze(log.machine) as backup:
         rewrite(log, range(4))
         expected = list(log.machine.snapshot())
-        with memory.freeze(log.machine) as snapshot:
+        async with memory.freeze(log.machine) as snapshot:
             rewrite(log, range(4, 7))
             assert list(filter(None, snapshot.steps())) == expected
         with pytest.raises(EncodingFailed, match="too much data has changed"):
@@ -124,15 +130,14 @@ def test_two_saves_share_the_memory_and_the_one_with_more_copies_fails():
 
 
 @pytest.mark.parametrize("has_child", [False, True])
-def test_a_save_does_not_get_the_memory_of_a_child(has_child):
+async def test_a_save_does_not_get_the_memory_of_a_child(has_child):
     log = large_znodes(20)
     memory = memory_with(100, 30)
     expected = list(log.machine.snapshot())
-    with (
+    async with (
         memory.freeze(log.machine) as frozen,
-        memory.reserve_for_child(5 * MIB if has_child else HOST) as fits,
+        memory.reserve_for_child(5 * MIB) if has_child else nullcontext(),
     ):
-        assert fits == has_child
         rewrite(log, range(20))
         if has_child:
             with pytest.raises(EncodingFailed):
@@ -141,14 +146,59 @@ def test_a_save_does_not_get_the_memory_of_a_child(has_child):
             assert list(filter(None, frozen.steps())) == expected
 
 
-def test_releasing_a_stopped_server_frees_its_znodes_and_ends_its_saves():
+async def test_releasing_a_stopped_server_frees_its_znodes_and_ends_its_saves():
     log = large_znodes(2)
     memory = memory_with(1024, 100)
-    with memory.freeze(log.machine) as frozen:
+    async with memory.freeze(log.machine) as frozen:
         memory.release(log.machine)
         assert log.machine.tree.nodes.keys() == Machine().tree.nodes.keys()
         with pytest.raises(EncodingFailed, match="the server has stopped"):
             list(frozen.steps())
+
+
+@pytest.mark.parametrize(("used", "succeeds"), [(850, True), (990, False)])
+async def test_a_save_does_not_use_memory_that_is_not_free(used, succeeds):
+    log = large_znodes(8)
+    async with memory_with(1000, used).freeze(log.machine) as frozen:
+        rewrite(log, range(8))
+        with nullcontext() if succeeds else pytest.raises(EncodingFailed):
+            list(frozen.steps())
+
+
+async def test_a_save_succeeds_on_a_host_that_others_keep_nearly_full():
+    log = large_znodes(8)
+    async with SpareMemory(Host(own_use=2000 * MIB, available=50 * MIB), Config()).freeze(
+        log.machine
+    ) as frozen:
+        rewrite(log, range(8))
+        assert list(frozen.steps())
+
+
+async def test_a_save_gives_up_its_copies_if_the_memory_fills_meanwhile(autojump_clock):
+    log = large_znodes(8)
+    system = LimitedMemory(limit=1000 * MIB, used=0)
+    async with SpareMemory(system, Config()).freeze(log.machine) as frozen:
+        rewrite(log, range(8))
+        await trio.sleep(1)
+        assert frozen.copied_bytes
+        system.own_use = 995 * MIB
+        await trio.sleep(2 * CHECK_SECONDS)
+        assert not frozen.copied_bytes
+
+
+async def test_a_child_is_ended_if_the_memory_fills_meanwhile(autojump_clock):
+    system = LimitedMemory(limit=1000 * MIB, used=0)
+    memory = SpareMemory(system, Config())
+
+    async def run_child(used):
+        system.used = 0
+        async with memory.reserve_for_child(MIB):
+            system.used = used * MIB
+            await trio.sleep(1)
+
+    await run_child(940)
+    with pytest.raises(ProcessFailed, match="the memory is nearly full"):
+        await run_child(960)
 
 
 # -- segments -------------------------------------------------------------------------------------------

@@ -4,6 +4,7 @@ Recipes use this for the znode that represents a held lock or a position in a wa
 
 - One exists request sets the watch, unless the server has set it already (`create_and_list`). If only the
   znode's data changes, the watch is set again.
+- While the server refuses the watch, the znode is polled, and each poll requests the watch again.
 - The end of the session is not reported. Code that depends on the session notices that through
   `LiveSession.guard`, or through a request that fails.
 - After `close`, the callback is not called. Call `close` before deleting the znode on purpose.
@@ -19,9 +20,14 @@ import trio
 from coord.client.operations import Operations
 from coord.client.protocol.calls import Call, reply_of
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
-from coord.errors import CoordError, NoNode
+from coord.errors import CoordError, NoNode, QuotaExceeded
+from coord.internal.safe_logger import SafeLogger
 from coord.wire.fast_client import pack_path_watch, read_stat
 from coord.wire.records import REPLY_HEADER_BYTES, EventType, Op, Stat
+
+logger = SafeLogger("coord.client")
+
+POLL_SECONDS: Final = 1.0
 
 
 class DeletionWatch:
@@ -37,6 +43,7 @@ class DeletionWatch:
         self._server_path = client._chroot.to_server_path(path)
         self._callback: Callable[[], object] | None = None
         self._closed = False
+        self._has_warned = False
         self._stat: Stat | None = None
         self._first_reply = trio.Event()
         self._token = trio.lowlevel.current_trio_token()
@@ -68,14 +75,14 @@ class DeletionWatch:
         await self._first_reply.wait()
         return self._stat
 
-    def _send_exists(self) -> None:
+    def _send_exists(self, *, with_watch: bool = True) -> None:
         self._call = Call(
             Op.EXISTS,
-            pack_path_watch(self._server_path, True),
+            pack_path_watch(self._server_path, with_watch),
             path=self.path,
             operation="exists",
             repeatable=True,
-            watch=(WatchKind.DATA, self._server_path, self),
+            watch=(WatchKind.DATA, self._server_path, self) if with_watch else None,
         )
         self._call.waiter = self._on_reply
         if self._connector.closed:
@@ -94,6 +101,10 @@ class DeletionWatch:
             self._connector.watches.unregister(self)
             self._connector.remove_watcher_soon(self)
             self._mark_deleted()
+        except QuotaExceeded as refusal:
+            if not self._closed:
+                self._read_without_watch(refusal)
+                return
         except CoordError:
             pass  # the session has ended, or the client is closed
         else:
@@ -104,7 +115,20 @@ class DeletionWatch:
                 self._mark_deleted()
             if self._closed:
                 self._connector.watches.drop(self)
+            elif self._call.watch is None and not self.deleted:
+                trio.lowlevel.spawn_system_task(self._watch_after_pause)
         self._first_reply.set()
+
+    def _read_without_watch(self, refusal: QuotaExceeded) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            logger.warning("cannot watch %s, so it is polled instead: %s", self.path, refusal.detail)
+        self._send_exists(with_watch=False)
+
+    async def _watch_after_pause(self) -> None:
+        await trio.sleep(POLL_SECONDS)
+        if not self._closed:
+            self._send_exists()
 
     def _mark_deleted(self) -> None:
         if not (self.deleted or self._closed or self._connector.closed):

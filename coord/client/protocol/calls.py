@@ -14,9 +14,9 @@ from math import inf
 from struct import Struct
 from typing import Any, ClassVar, Final, NamedTuple, Self
 
-from coord.client.protocol.limit_errors import explain_limits
+from coord.client.protocol.limit_errors import MEMORY_EXPLANATIONS, TOO_MANY_WATCHES, explain_limits
 from coord.client.protocol.watch_table import WatchEvent, WatchKind, WatchReceiver
-from coord.errors import CoordError, ErrorCode, NoNode, Unimplemented, error_of
+from coord.errors import CoordError, ErrorCode, NoNode, QuotaExceeded, Unimplemented, error_of
 from coord.wire.frames import pack_frame
 from coord.wire.paths import parent_of
 from coord.wire.records import REPLY_HEADER_BYTES, AuthPacket, Op, QuickDataclass, RequestHeader, Xid
@@ -138,6 +138,16 @@ class Call:
         """Return the path on which the successful call has set its `watch`, or "" if it has set none."""
         assert self.watch is not None
         return self.watch[1]
+
+
+def error_in(frame: bytes, call: Call, code: int) -> CoordError | int:
+    """Return the `error` for a call whose reply has the error `code`. It is that code, unless the reply or
+    the request reveals a cause of `QuotaExceeded` that is not a quota."""
+    if code != ErrorCode.QUOTA_EXCEEDED:
+        return code
+    sets_watch = call.watch is not None or call.op == Op.ADD_WATCH
+    why = TOO_MANY_WATCHES if sets_watch else MEMORY_EXPLANATIONS.get(frame[REPLY_HEADER_BYTES:])
+    return code if why is None else QuotaExceeded(why, path=call.path, operation=call.operation)
 
 
 def reply_of(call: Call) -> bytes:

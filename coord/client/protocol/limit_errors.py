@@ -1,6 +1,7 @@
 """Names the limits for which a server may have rejected a request. Sans-I/O.
 
-A reply has only an error code. The client does not enforce these limits, because ZooKeeper lacks them.
+A reply has only an error code, unless a coord server lacks memory for a write. The client does not enforce
+these limits, because ZooKeeper lacks them.
 """
 
 from __future__ import annotations
@@ -8,10 +9,27 @@ from __future__ import annotations
 from typing import Final
 
 from coord import limits
-from coord.errors import ErrorCode, InvalidACL
-from coord.wire.records import Op
+from coord.errors import ErrorCode, InvalidACL, QuotaExceeded
+from coord.wire.records import MemoryStatus, Op
 
 _LIMITED_PATH_OPS: Final = (Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.ADD_WATCH)
+
+MEMORY_EXPLANATIONS: Final = {
+    bytes([MemoryStatus.FULL]): "the server's memory is full, so it refuses writes that add data: stop the "
+    "program that adds data, and delete data",
+    bytes([MemoryStatus.EXHAUSTED]): "the server's memory is exhausted, so it refuses all writes that add "
+    "data: stop the program that adds data, delete data, and then restart the server to free its memory",
+}
+"""The explanations of `QuotaExceeded`, by the body of the reply."""
+TOO_MANY_WATCHES: Final = (
+    "this client has too many watches for one connection or for the server's memory: close the watches that "
+    "it no longer needs, or give the server more memory"
+)
+
+
+def is_lack_of_memory(error: QuotaExceeded) -> bool:
+    """Whether the server has refused a write for lack of memory, and not because of a quota."""
+    return error.detail in MEMORY_EXPLANATIONS.values()
 
 
 def explain_limits(op: int, body: bytes, code: int) -> str:

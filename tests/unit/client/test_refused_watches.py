@@ -1,0 +1,66 @@
+"""A watch that the server refuses is never lost silently."""
+
+import pytest
+import trio
+
+import coord
+from coord.client.deletion_watch import POLL_SECONDS, DeletionWatch
+from tests.support.full_servers import AVAILABLE, SHORT, fillable_server, leak_watches
+from tests.support.proxy import open_proxy
+from tests.support.waiting import time_limit, until
+
+
+async def test_a_refused_watch_names_the_watches():
+    async with fillable_server() as server, coord.connect(server.hosts) as zk:
+        server.use(SHORT)
+        with zk.watch() as watch:
+            await leak_watches(zk, watch)
+            with pytest.raises(coord.QuotaExceeded, match="too many watches"):
+                await zk.get("/zookeeper", watch=watch)
+            with pytest.raises(coord.QuotaExceeded, match="too many watches"):
+                async with zk.add_watch("/zookeeper"):
+                    pass
+
+
+@pytest.mark.parametrize("gets_room", [False, True])
+async def test_a_deletion_is_noticed_although_its_watch_was_refused(gets_room, caplog):
+    async with fillable_server() as server, coord.connect(server.hosts, timeout=30) as zk:
+        await zk.create("/held", ephemeral=True)
+        server.use(SHORT)
+        with zk.watch() as leak:
+            await leak_watches(zk, leak)
+            watch = DeletionWatch(zk, "/held")
+            assert await watch.initial_stat() == await zk.exists("/held")
+            await trio.sleep(3 * POLL_SECONDS)
+            if gets_room:
+                server.use(AVAILABLE)
+                await until(lambda: "/held" in server.replica.watches.by_path())
+            assert not watch.deleted
+            await zk.delete("/held")
+            await until(lambda: watch.deleted)
+    assert caplog.text.count("cannot watch /held") == 1
+
+
+async def test_a_client_whose_watches_do_not_fit_backs_off_and_misses_no_event():
+    async with (
+        fillable_server() as server,
+        open_proxy(server.hosts) as proxy,
+        coord.connect(proxy.hosts, timeout=30) as zk,
+        coord.connect(server.hosts, timeout=30) as writer,
+    ):
+        await writer.create("/watched")
+        with zk.watch() as leak, zk.watch() as watch:
+            for number in range(1000):
+                await zk.exists(f"/{number:04000}", watch=leak)
+            await zk.get("/watched", watch=watch)
+            proxy.close()
+            await until(lambda: len(server.replica.watches) == 0)
+            server.use(SHORT)
+            await writer.set("/watched", b"new")
+            before = server.replica.stats.connection_request_count
+            proxy.reopen()
+            await trio.sleep(10)
+            assert 2 < server.replica.stats.connection_request_count - before < 25
+            server.use(AVAILABLE)
+            with time_limit("the missed event arrives"):
+                assert (await watch.wait()).path == "/watched"

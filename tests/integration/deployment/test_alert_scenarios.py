@@ -1,4 +1,5 @@
-"""promtool plays failures and routine operations to the alerts for separate servers, latency and snapshots.
+"""promtool plays failures and routine operations to the alerts for separate servers, latency, snapshots and
+memory.
 
 Each scenario lasts 30 minutes, and has the values of each series in promtool's notation.
 """
@@ -187,3 +188,30 @@ def test_a_failed_snapshot_raises_an_alert(tmp_path: Path, scenario: str) -> Non
 @pytest.mark.parametrize("scenario", WORKING_SNAPSHOTS)
 def test_working_snapshots_raise_no_alert(tmp_path: Path, scenario: str) -> None:
     check_alert(tmp_path, SNAPSHOTS, WORKING_SNAPSHOTS[scenario], fires=False)
+
+
+@pytest.mark.parametrize(
+    ("values", "fires"),
+    [("0x120", False), ("0x40 1x80", True), ("0x40 2x80", True), ("0 0 1 " * 40, True)],
+    ids=["available", "full", "exhausted", "alternating"],
+)
+def test_a_full_memory_raises_an_alert(tmp_path: Path, values: str, fires: bool) -> None:
+    series = {'memory_full{job="coord",instance="1"}': values}
+    check_alert(tmp_path, "the memory is full", series, fires=fires)
+
+
+@pytest.mark.parametrize(
+    ("used", "resident", "fires"),
+    [(75, 80, False), (76, 38, True), (None, 76, True), (None, 75, False)],
+    ids=["safe", "with a read replica", "not measured", "safe and not measured"],
+)
+def test_a_warning_precedes_the_refusals(
+    tmp_path: Path, used: int | None, resident: int, fires: bool
+) -> None:
+    sizes = {"memory_used": used, "process_resident_memory": resident, "process_memory_limit": 100}
+    series = {
+        f'{name}_bytes{{job="coord",instance="1"}}': f"{size}x{SCRAPES}"
+        for name, size in sizes.items()
+        if size
+    }
+    check_alert(tmp_path, "MemoryFillingUp", series, fires=fires)

@@ -176,6 +176,21 @@ def copied_directory(drill: Drill) -> None:
     drill.check_healthy(PRODUCTION, "17")
 
 
+def full_ensemble(drill: Drill) -> None:
+    for machine in drill.production:
+        machine.replace_setting("memoryLimitInMb=160")
+        drill.type("systemctl restart coord", on=machine)
+        drill.check_healthy(PRODUCTION, "17")
+    drill.type("coord --server zk1 create /events")
+    producer = 'yes "create -s /events/e- $(printf %050000d 0)" | head -n 3000 | coord --server zk1 shell'
+    _, printed = drill.site.run(drill.zk1, producer)
+    assert "the server's memory is" in printed, printed[-1000:]
+    drill.type("coord --server zk1 members", "… its memory is …")
+    drill.follow("A full ensemble")
+    drill.type("coord --server zk1 create /events")
+    drill.check_healthy(PRODUCTION, "17")
+
+
 def network_partition(drill: Drill) -> None:
     """Two suspended processes stand for machines that zk1 cannot reach."""
     for machine in (drill.zk2, drill.zk3):
@@ -295,6 +310,7 @@ DRILLS: dict[str, Callable[[Drill], None]] = {
     LOST_MEMBER: lost_member,
     "A lost disk": lost_disk,
     COPIED_DIRECTORY: copied_directory,
+    "A full ensemble": full_ensemble,
     "A network partition": network_partition,
     "A member without a vote": member_without_vote,
     LOST_QUORUM: lost_quorum,

@@ -11,6 +11,7 @@ from coord.operating.monitoring.certificate_monitor import CertificateInUse
 from coord.operating.monitoring.metric_formats import Metric
 from coord.replica.stats import ConnectionStats, ServerStats, Summary
 from coord.state.quotas import Quota
+from coord.wire.records import MemoryStatus
 
 
 @dataclass(frozen=True)
@@ -71,6 +72,8 @@ class FakeView:
     cpu_seconds: float = 0.25
     memory_bytes: tuple[int, int] | None = (2000, 1000)
     memory_limit: int | None = 5000
+    memory_used: int | None = None
+    memory_status: MemoryStatus = MemoryStatus.AVAILABLE
     certificates: Collection[CertificateInUse] = ()
     started_at: float = 1795356700.5
     trace_mask: int = 306

@@ -72,6 +72,16 @@ groups:
       summary: "The disk of {{ $labels.instance }} is not responding"
       description: "The disk of {{ $labels.instance }} has not responded for {{ $value }} ms, so this server cannot store writes. Do not restart another member until the disk is repaired."
 
+  # Each deletion makes room for a moment, so the metric alternates while a producer outruns its consumers.
+  - alert: the memory is full
+    expr: max_over_time(memory_full{job="coord"}[5m]) > 0
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: "The memory of {{ $labels.instance }} is full"
+      description: "{{ $labels.instance }} has refused writes that add data in the last 5 minutes. Stop the program that adds data, and delete data before you restart any member. `coord members` shows which members need a restart."
+
   - alert: a disk is almost full
     expr: 1 - disk_free_ratio{job="coord"} > 0.85
     for: 5m
@@ -232,11 +242,12 @@ groups:
       summary: "Instance {{ $labels.instance }} avg latency is too high"
       description: "A {{ $labels.kind }} on {{ $labels.instance }} of job {{ $labels.job }} has recently taken {{ $value | humanize }} ms on average. Check the members' disks, their CPU load and the network between them."
 
+  # A server can refuse writes from 78%. One that does not measure its use has only the resident size.
   - alert: MemoryFillingUp
-    expr: process_resident_memory_bytes{job="coord"} / process_memory_limit_bytes{job="coord"} > 0.8
+    expr: (memory_used_bytes{job="coord"} or process_resident_memory_bytes{job="coord"}) / process_memory_limit_bytes{job="coord"} > 0.75
     for: 5m
     labels:
       severity: warning
     annotations:
       summary: "Memory filling up (instance {{ $labels.instance }})"
-      description: "Memory is filling up (> 80%)\n labels: {{ $labels }}  value = {{ $value }}\n"
+      description: "Memory is filling up (> 75%)\n labels: {{ $labels }}  value = {{ $value }}\n"

@@ -24,7 +24,7 @@ async def test_a_long_list_of_children_arrives_in_pages(root):
         server.use(SHORT)
         found = []
         async with open_proxy(server.hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as operator:
-            walk = Walk(operator, root, "deleteall")
+            walk = Walk(operator, root, "deleteall", in_pages=True)
             while paths := await walk.next():
                 found += paths
     assert found[-COUNT:] == children

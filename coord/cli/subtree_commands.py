@@ -269,7 +269,7 @@ async def tree(zk: Client, out: Output, path: str, *, depth: int | None = None) 
     Watches are summed over all servers in the connection string, and omitted if one does not report them.
     """
     nodes: dict[str, TreeNode] = {}
-    walk = Walk(zk, path, "tree", in_pages=True)
+    walk = Walk(zk, path, "tree")
     with out.progress("reading") as advance:
         while paths := await walk.next():
             for znode_path, stat in zip(paths, await for_each(paths, zk.exists), strict=True):

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from coord import ACL, Client, NoAuth, NodeExists, NoNode, Transaction
+from coord import ACL, Client, NoAuth, NodeExists, NoNode, QuotaExceeded, Transaction
 from coord.client.protocol.requests import as_bytes
 from coord.internal.retry import Retry
 from coord.internal.values import Duration, checked_seconds
@@ -65,6 +65,10 @@ class Producer:
                     await self._create_parents(batch)
                 except NodeExists as error:
                     raise NodeExists(_REPEATED_NUMBER, path=error.path, operation=error.operation) from None
+                except QuotaExceeded as refusal:
+                    if retry.maybe_applied:  # The refusal says nothing about the earlier attempt.
+                        raise OutcomeUnknown(path=self.path, operation="put") from refusal
+                    raise
             if retry.maybe_applied and not at_least_once:
                 raise OutcomeUnknown(path=self.path, operation="put")
         return []

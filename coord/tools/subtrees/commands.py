@@ -58,7 +58,7 @@ async def delete_all(zk: Client, out: Output, path: str, *, batch: int = BATCH_S
 
 
 async def _find_all(zk: Client, out: Output, path: str, operation: str) -> list[str]:
-    walk = Walk(zk, path, operation, in_pages=True)
+    walk = Walk(zk, path, operation)
     all_paths: list[str] = []
     with out.progress("finding") as advance:
         while paths := await walk.next():

@@ -7,8 +7,21 @@ import trio
 
 import coord
 from coord.recipes.timetables.run import JobZnode
-from recipes import Election, Lease, Lock, Once, Queue, ReadWriteLock, RunRecord, Semaphore, Timetable
+from coord.wire.records import Op
+from recipes import (
+    Election,
+    Lease,
+    Lock,
+    Once,
+    OutcomeUnknown,
+    Queue,
+    ReadWriteLock,
+    RunRecord,
+    Semaphore,
+    Timetable,
+)
 from tests.support.full_servers import AVAILABLE, EXHAUSTED, FULL, SHORT, fillable_server
+from tests.support.proxy import open_proxy
 from tests.support.waiting import until
 from tests.unit.recipes.timetables.workers import working
 
@@ -126,6 +139,43 @@ async def test_an_idle_consumer_keeps_waiting(server, zk, share):
         await trio.sleep(5)
         server.use(AVAILABLE)
         await queue.put(b"second")
+
+
+async def test_a_consumer_keeps_its_item_until_its_result_fits(server, zk, caplog):
+    queue = Queue(zk, "/q")
+    await queue.put(b"work")
+
+    async def make_room():
+        await until(lambda: "cannot record the consumption" in caplog.text, "the refusal is logged")
+        server.use(AVAILABLE)
+
+    async with queue.take() as item, trio.open_nursery() as nursery:
+        server.use(EXHAUSTED)
+        nursery.start_soon(make_room)
+        async with item.consume() as transaction:
+            transaction.create("/result", bytes(20_000))
+    assert await zk.exists("/result")
+    assert await queue.size() == 0
+
+
+async def test_a_refusal_after_a_lost_reply_leaves_the_outcome_of_a_put_unknown(server, zk):
+    await Queue(zk, "/q").put(b"first")
+
+    async def fill_and_reopen():
+        await until(lambda: len(server.replica.machine.tree.nodes) > znodes, "the item is put")
+        server.use(FULL)
+        proxy.reopen()
+
+    async with open_proxy(server.hosts) as proxy, coord.connect(proxy.hosts) as producer:
+        znodes = len(server.replica.machine.tree.nodes)
+        proxy.swallow_reply(Op.MULTI, then_closed=True)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(fill_and_reopen)
+            with pytest.raises(OutcomeUnknown):
+                await Queue(producer, "/q").put(b"second", at_least_once=True)
+        with pytest.raises(coord.QuotaExceeded):
+            await Queue(producer, "/q").put(b"third", at_least_once=True)
+    assert await Queue(zk, "/q").size() == 2
 
 
 async def test_a_worker_names_the_memory_and_not_a_quota(server, zk, caplog):

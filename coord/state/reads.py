@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from copy import copy
+from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
 from coord.errors import ErrorCode, ProtocolError
@@ -31,17 +32,19 @@ from coord.limits import (
 )
 from coord.state.acl import without_legacy_ids
 from coord.state.machine import Machine
+from coord.state.name_lists import LongBody, LongList, join_parts, list_names, pack_names
 from coord.state.node import Node
 from coord.state.quotas import usage_data
 from coord.state.refused import LimitExceeded, Refused
 from coord.state.selection import SELECTED_MAX
 from coord.state.steps import READ_STEP, STEP, ReadSteps, run_to_completion
-from coord.state.tree import Tree, pack_names
+from coord.state.tree import Tree
 from coord.state.watches import Watcher, Watches
 from coord.wire.fast_server import unpack_path_watch
 from coord.wire.jute import pack_buffer, pack_int, pack_ustring, pack_vector
 from coord.wire.paths import ROOT, join, parent_of
 from coord.wire.records import (
+    MULTI_END,
     MULTI_READ_OPS,
     AddWatchMode,
     AddWatchRequest,
@@ -61,8 +64,8 @@ from coord.wire.records import (
     SetWatches2Request,
     WatcherType,
     WhoAmIReply,
-    encode_multi_reply,
     operations_of,
+    pack_multi_header,
 )
 
 __all__ = ["READS", "Caller", "Refused", "ends_of_siblings", "set_watches"]
@@ -85,6 +88,8 @@ _NEWEST: Final = int(ChildSelector.NEWEST)
 _ENDS_LENGTH_MAX: Final = 4096
 """The limit for the total length of the paths that an event lists."""
 _LAST_PAGE: Final = pack_buffer(b"")
+_DATA_HEADER: Final = pack_multi_header(Op.GET_DATA, 0)
+_CHILDREN_HEADER: Final = pack_multi_header(Op.GET_CHILDREN, 0)
 
 
 class Caller(Watcher, Protocol):
@@ -313,7 +318,9 @@ def _who_am_i(_machine: Machine, _watches: Watches[Any], caller: Caller, _body: 
     ).encode()
 
 
-def _multi_read(machine: Machine, watches: Watches[Any], caller: Caller, body: bytes) -> ReadSteps[bytes]:
+def _multi_read(
+    machine: Machine, watches: Watches[Any], caller: Caller, body: bytes
+) -> ReadSteps[bytes | LongBody]:
     """Execute getData and getChildren operations on one state. Each fails separately, and sets no watch.
 
     The whole request fails with BAD_ARGUMENTS if it has too many operations or the reply would be too large.
@@ -324,24 +331,33 @@ def _multi_read(machine: Machine, watches: Watches[Any], caller: Caller, body: b
         operations.append(operation)
         if not len(operations) % READ_STEP:
             yield STEP_COST
-    results: list[tuple[int, int, bytes]] = []
+    parts: list[bytes | LongList] = []
     size = 0
     cost = len(operations)
-    for op, request in operations:  # without a yield, so that all see the same state
-        answer = _get_data if op == Op.GET_DATA else _get_children
+    for count, (op, request) in enumerate(operations, 1):  # without a yield, so that all see the same state
+        path = request.path or ROOT
         try:
-            results.append((op, 0, answer(machine, watches, caller, request.path or ROOT, False)))
+            if op == Op.GET_DATA:
+                parts += _DATA_HEADER, _get_data(machine, watches, caller, path, False)
+            else:
+                node = _readable(machine.tree, caller, path)
+                parts += _CHILDREN_HEADER, list_names(path, node.children or ())
         except Refused as refused:
-            results.append((Op.ERROR, refused.code, pack_int(refused.code)))
-        size += len(results[-1][2])
+            parts += pack_multi_header(Op.ERROR, refused.code), pack_int(refused.code)
+        size += len(parts[-1])
         if op == Op.GET_CHILDREN:
-            cost += _children_cost(machine.tree.nodes.get(request.path or ROOT), len(request.path))
-        if size > MULTI_READ_REPLY_BYTES_MAX or len(results) > MULTI_OPERATIONS_MAX:
+            cost += _children_cost(machine.tree.nodes.get(path), len(request.path))
+        if size > MULTI_READ_REPLY_BYTES_MAX or count > MULTI_OPERATIONS_MAX:
             yield cost + size // REPLY_BYTES_PER_COST
-            is_long = len(results) > MULTI_OPERATIONS_MAX
+            is_long = count > MULTI_OPERATIONS_MAX
             raise LimitExceeded("MULTI_OPERATIONS_MAX" if is_long else "MULTI_READ_REPLY_BYTES_MAX")
     yield cost
-    return encode_multi_reply(results)
+    return join_parts([*parts, MULTI_END])
+
+
+def _multi_read_at_once(machine: Machine, watches: Watches[Any], caller: Caller, body: bytes) -> bytes:
+    reply = run_to_completion(_multi_read(machine, watches, caller, body))
+    return reply if isinstance(reply, bytes) else b"".join(reply)
 
 
 def _check_watches(_machine: Machine, watches: Watches[Any], caller: Caller, body: bytes) -> bytes:
@@ -408,7 +424,7 @@ READS: Final[dict[int, Read]] = {
     Op.GET_ALL_CHILDREN_NUMBER: _without_pauses(_count_descendants),
     Op.GET_EPHEMERALS: _without_pauses(_get_ephemerals),
     Op.WHO_AM_I: _rejecting_malformed(_who_am_i),
-    Op.MULTI_READ: _without_pauses(_multi_read),
+    Op.MULTI_READ: _rejecting_malformed(_multi_read_at_once),
     Op.CHECK_WATCHES: _rejecting_malformed(_check_watches),
     Op.REMOVE_WATCHES: _rejecting_malformed(_remove_watches),
     Op.ADD_WATCH: _rejecting_malformed(_add_watch),
@@ -421,7 +437,7 @@ READS: Final[dict[int, Read]] = {
 class LongRead(NamedTuple):
     estimate: Callable[[Machine, Caller, bytes], int]
     """Returns the approximate cost of a request. It is cheap and never raises."""
-    answer: Callable[[Machine, Watches[Any], Caller, bytes], ReadSteps[bytes]]
+    answer: Callable[[Machine, Watches[Any], Caller, bytes], ReadSteps[bytes | LongBody]]
     """Executes the read, or raises `Refused` or `ProtocolError`. Without a yield, `estimate` is its cost."""
 
 
@@ -507,15 +523,31 @@ def _in_one_step(op: Op) -> Callable[[Machine, Watches[Any], Caller, bytes], Rea
     return answer
 
 
+def _list_children(
+    op: Op, machine: Machine, watches: Watches[Any], caller: Caller, body: bytes
+) -> ReadSteps[bytes | LongBody]:
+    """Execute a getChildren, or a getChildren2 for all children."""
+    yield from ()
+    path, watch = unpack_path_watch(body)
+    path = path or ROOT
+    node = _readable(machine.tree, caller, path)
+    if watch:
+        watches.add_child(path, caller)
+    stat = node.pack_stat() if op == Op.GET_CHILDREN2 else b""
+    return join_parts([list_names(path, node.children or ()), stat])
+
+
 def _children2_in_steps(
     machine: Machine, watches: Watches[Any], caller: Caller, body: bytes
-) -> ReadSteps[bytes]:
+) -> ReadSteps[bytes | LongBody]:
+    if _asks_for_all(body):
+        return _list_children(Op.GET_CHILDREN2, machine, watches, caller, body)
     answer = _select_children if _asks_for_selection(body) else _in_one_step(Op.GET_CHILDREN2)
     return answer(machine, watches, caller, body)
 
 
 LONG_READS: Final[dict[int, LongRead]] = {
-    Op.GET_CHILDREN: LongRead(_estimate_children, _in_one_step(Op.GET_CHILDREN)),
+    Op.GET_CHILDREN: LongRead(_estimate_children, partial(_list_children, Op.GET_CHILDREN)),
     Op.GET_CHILDREN2: LongRead(_estimate_children2, _children2_in_steps),
     Op.GET_ACL: LongRead(_estimate_acl, _in_one_step(Op.GET_ACL)),
     Op.GET_ALL_CHILDREN_NUMBER: LongRead(_estimate_descendants, _count_descendants),

@@ -69,9 +69,9 @@ REASONS: dict[str, dict[tuple[str, str], str]] = {
         ("apply_last_changes", "set"): INTEGERS,
         ("read_header", "repr"): MESSAGE,
     },
+    "coord.state.name_lists": {("_pack_piece", "set"): INTEGERS},
     "coord.state.tree": {
         ("BUILT_IN", "set"): "the set is only searched or sorted",
-        ("_pack_piece", "set"): INTEGERS,
     },
     "coord.state.writes": {
         ("_create_siblings", "isalnum"): (

@@ -8,6 +8,7 @@ The connection answers such a request at once if it is cheap. Otherwise the requ
 from __future__ import annotations
 
 import logging
+from itertools import chain
 from typing import Any, Final, Protocol
 
 from coord.errors import ErrorCode, ProtocolError
@@ -16,6 +17,7 @@ from coord.limits import CHEAP_COST_MAX, REPLY_BYTES_MAX, REPLY_BYTES_PER_COST, 
 from coord.replica.clients.cache_resumption import has_position, may_need_long_scan, resume_watch
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.clients.watch_events import NO_ZXID, pack_event
+from coord.state.name_lists import LongBody
 from coord.state.reads import LONG_READS, Caller, set_watches
 from coord.state.refused import LimitExceeded, Refused
 from coord.state.steps import ReadSteps
@@ -86,7 +88,9 @@ class LongRead:
         self.estimated_cost = self._last_step_cost = estimate_cost(context, client, op, body)
         self.is_scan = op == _ADD_WATCH and may_need_long_scan(context.machine.tree, body)
         self.is_finished = False
-        self.err, self.reply = 0, b""
+        self.err = 0
+        self.reply: bytes | LongBody = b""
+        self._steps: ReadSteps[bytes | LongBody]
         self.exceeded_limit = ""  # the name of the limit, if the reply was too large
         if op in SETS_WATCHES:
             self._steps = restore_watches(context, client, op, body)
@@ -117,3 +121,18 @@ class LongRead:
             self.reply = b""
             self.exceeded_limit = "REPLY_BYTES_MAX"
         return 1 + self._last_step_cost + size // REPLY_BYTES_PER_COST
+
+
+class LongReply:
+    """A `LongBody` on its way to the client, behind the bytes that were in the outbox before it."""
+
+    def __init__(self, ahead: bytes, body: LongBody) -> None:
+        self.remaining = len(ahead) + len(body)
+        self.memory_bytes = body.memory_bytes
+        self._pieces = chain([ahead], body)
+
+    def take_piece(self) -> bytes:
+        """Return the next bytes, of which some must remain."""
+        piece = next(self._pieces)
+        self.remaining -= len(piece)
+        return piece

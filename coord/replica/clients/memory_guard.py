@@ -26,7 +26,7 @@ FULL_SHARE: Final = 0.78
 CLIENTS_SHARE: Final = 0.85
 """The memory below this share is *free*, and clients may take it."""
 SAVES_SHARE: Final = 0.9
-"""Saves may use the memory below this share. The rest is left for the kernel and for the server's growth."""
+"""Saves may use the memory below this share. From here on, the clients are cut down to their minimum."""
 EXHAUSTED_SHARE: Final = 0.92
 """From this share, no write may enlarge the state."""
 
@@ -65,7 +65,7 @@ class MemoryGuard:
         self._machine = machine
         self.use = MemoryUse()
         self.paces_writes = False
-        """Whether the writes during a snapshot have taken half of the memory that is left for it."""
+        """Whether the member is nearly full, and the writes during a snapshot took half of the rest."""
         self.inspects_writes = False
         """Whether a write may be refused or paced."""
         self.outbox_bytes_max = OUTBOX_BYTES_MAX
@@ -83,13 +83,13 @@ class MemoryGuard:
         self.use = use
         if has_new_limit or not self.is_short:
             self._state_when_short = self._clients_when_short = math.inf
-        is_nearly_full = use.bytes_until_full <= 0
-        if has_new_limit or not is_nearly_full:
+        self.inspects_writes = use.bytes_until_full <= 0
+        if has_new_limit or not self.inspects_writes:
             self._state_when_full = math.inf
-        if is_nearly_full and self._state_when_full == math.inf:
+        if self.inspects_writes and self._state_when_full == math.inf:
             self._state_when_full = self._machine.estimated_bytes
-        self.paces_writes = 2 * use.logged_during_snapshot > max(use.limit * SAVES_SHARE - use.used, 0)
-        self.inspects_writes = is_nearly_full or self.paces_writes
+        room_for_log = max(use.limit * SAVES_SHARE - use.used, 0) / 2
+        self.paces_writes = self.inspects_writes and use.logged_during_snapshot > room_for_log
         self._limit_connections()
 
     def counted(self, clients_bytes: int) -> None:
@@ -158,9 +158,10 @@ class MemoryGuard:
 
     @property
     def _shared_limit(self) -> float:
-        """What the clients had when the free memory ran out, less what the state has grown since."""
-        growth = max(self._machine.estimated_bytes - self._state_when_short, 0)
-        return max(self._clients_when_short - growth * self.use.copies, self.use.limit * MARGIN_SHARE)
+        """The clients keep what they had when the free memory ran out, until it is nearly exhausted."""
+        use = self.use
+        minimum = use.limit * MARGIN_SHARE
+        return minimum if use.used >= use.limit * SAVES_SHARE else max(self._clients_when_short, minimum)
 
     def _limit_connections(self) -> None:
         """The more all connections hold, the less each may add, however many there are."""

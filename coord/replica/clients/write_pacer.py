@@ -13,7 +13,7 @@ from typing import Final, Generic, TypeVar
 from coord.replica.log_rolling import memory_at_start
 
 PACED_BYTES_PER_MS: Final = 4 * 1024
-"""The rate at which all clients of a member may write, which is 4 MB or about 8,000 small writes a second."""
+"""The rate at which all clients of a member may write: 4 MB, or about 8,000 small writes per second."""
 UNPACED_BYTES: Final = 16 * 1024
 """A client that writes less in an expiry tick, as locks do, never waits."""
 

@@ -107,6 +107,22 @@ def test_the_reply_equals_that_of_a_single_step(op: Op, member: Member) -> None:
     assert header.err == 0
 
 
+def test_a_multi_read_encodes_a_long_list_in_pieces(member: Member) -> None:
+    ann = member.open_client()
+    for number in range(100):
+        ann.send(Op.CREATE, create(f"/big/{number:020000}"))
+        member.run_iteration()
+    ann.receive()
+    body = encode_multi([*MULTI_READ, (Op.GET_CHILDREN, PathWatchRequest("/big", False)), *MULTI_READ])
+    ann.send_body(Op.MULTI_READ, body)
+    while not ann.connection.outbox_bytes:
+        member.replica.scheduler.run()
+    assert ann.connection.outbox_bytes > 2_000_000 > 10 * ann.connection.memory_bytes
+    ((_, reply),) = ann.receive()
+    assert reply == READS[Op.MULTI_READ](member.replica.machine, member.replica.watches, ann.connection, body)
+    assert member.replica.machine.tree.pack_children("/big") in reply
+
+
 def test_others_are_answered_in_between(member: Member) -> None:
     greedy, ben = [member.open_client() for _ in range(5)], member.open_client()
     for client in greedy:

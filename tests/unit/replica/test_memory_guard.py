@@ -292,15 +292,13 @@ def test_watches_are_accepted_again_when_memory_is_free():
     assert watch(member.measure(0.8).client, 1, first=3000) == 1
 
 
-def test_a_growing_state_closes_the_largest_watcher_but_a_save_does_not():
+def test_the_largest_watcher_is_closed_before_the_memory_is_exhausted():
     member = Filled(items=0)
     leak = member.open_client()
     watch(leak, 6000)
-    member.measure(0.86).measure(0.9)
+    member.measure(0.86).measure(0.89)
     assert not leak.transport.is_closed
-    for number in range(25):
-        member.write(*multi(check("/grant"), create(f"/q/{number}", ITEM)))
-    member.measure(0.9)
+    member.measure(0.91)
     assert (leak.transport.is_closed, member.client.transport.is_closed) == (True, False)
 
 
@@ -351,18 +349,18 @@ def rewrite(member, count):
 
 
 def test_a_fast_writer_is_paced_while_a_snapshot_falls_behind():
-    member = Filled().measure(0.7, logged=8 * MIB)
+    member = Filled().measure(0.8, logged=4 * MIB)
     other = member.open_client()
     assert rewrite(member, 20) == 5  # 4 MB/s, with ticks of 100 ms
     assert member.write(*BEGUN_WORK["lock"], other) == 0
     member.expiry_ticks(1)
     assert rewrite(member, 0) == 5
-    member.measure(0.7).expiry_ticks(1)
+    member.measure(0.8).expiry_ticks(1)
     assert rewrite(member, 0) == 10
 
 
 def test_a_paced_client_keeps_its_session():
-    member = Filled().measure(0.7, logged=8 * MIB)
+    member = Filled().measure(0.8, logged=4 * MIB)
     answered = rewrite(member, 400)
     for _ in range(80):  # longer than the session's timeout
         member.expiry_ticks(1)
@@ -370,8 +368,9 @@ def test_a_paced_client_keeps_its_session():
     assert answered == 400
 
 
-def test_nobody_is_paced_while_the_log_fits():
-    assert rewrite(Filled().measure(0.7, logged=7 * MIB), 20) == 20
+@pytest.mark.parametrize(("share", "logged"), [(0.8, 3 * MIB), (0.77, 30 * MIB)])
+def test_nobody_is_paced_while_the_log_fits_or_the_member_is_not_nearly_full(share, logged):
+    assert rewrite(Filled().measure(share, logged=logged), 20) == 20
 
 
 def test_only_the_log_during_a_snapshot_counts():

@@ -12,8 +12,10 @@ import trio
 from coord import connect
 from coord.config import Config
 from coord.operating.hooks import server_with_hooks
+from coord.replica.interfaces import ConnectionPhase
 from coord.server.server import Server
-from coord.wire.frames import pack_frame
+from coord.wire.frames import FrameBuffer, pack_frame
+from coord.wire.jute import Reader
 from coord.wire.records import (
     AddWatchRequest,
     ConnectReply,
@@ -21,7 +23,10 @@ from coord.wire.records import (
     CreateMode,
     CreateRequest,
     Op,
+    PathWatchRequest,
+    ReplyHeader,
     RequestHeader,
+    Stat,
     decode_connect_reply,
 )
 from coord.zab.history import COUNTER_MAX
@@ -116,6 +121,37 @@ async def test_a_reply_that_is_larger_than_the_outbox_is_delivered() -> None:
         with time_limit("the list of children arrives"):
             assert sorted(await zk.children("/queue")) == names
         assert list(server.replica.clients.connections) == connections
+
+
+@pytest.mark.parametrize("op", [Op.GET_CHILDREN, Op.GET_CHILDREN2])
+async def test_a_long_list_is_encoded_as_it_is_read_and_keeps_its_place(op: Op) -> None:
+    names = [f"\u00e9{number:0800}" for number in range(5000)]
+    async with a_server() as server, connect(f"127.0.0.1:{server.port}") as zk:
+        for first in range(0, len(names), 1000):
+            async with zk.transaction() as transaction:
+                for name in names[first : first + 1000]:
+                    transaction.create(f"/{name}")
+        with await connected(server) as slow:
+            slow.send(connect_request())
+            await until(lambda: len(server.replica.context.by_session) == 2, "the session opens")
+            limit_send_buffers(server)
+            connection = list(server.replica.clients.connections)[-1]
+            listing = pack_frame(RequestHeader(1, op).encode(), PathWatchRequest("/", True).encode())
+            slow.send(listing)
+            await until(lambda: connection.memory_bytes > 50_000, "the socket is full")
+            assert connection.memory_bytes < 500_000
+            await zk.delete(f"/{names[-1]}")
+            slow.send(pack_frame(RequestHeader(2, Op.CLOSE_SESSION).encode()))
+            await until(lambda: connection.phase is ConnectionPhase.CLOSING, "the session ends")
+            replies = FrameBuffer(1 << 30)
+            while data := await received(slow):
+                replies.receive(data)
+    _, reply, event, closed = map(Reader, replies.frames())
+    assert [ReplyHeader.decode(frame).xid for frame in (reply, event, closed)] == [1, -1, 2]
+    assert sorted(reply.read_strings()) == ["zookeeper", *names]
+    if op == Op.GET_CHILDREN2:
+        assert Stat.read(reply).num_children == 5001
+    reply.finish()
 
 
 @pytest.mark.slow

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from coord.state.machine import Machine
+from coord.state.name_lists import pack_names
 from coord.state.node import Node
-from coord.state.tree import pack_names
 from coord.wire.jute import pack_int, pack_ustring
 from coord.wire.records import ACL, CreateMode, CreateRequest, CreateSessionRequest, DeleteRequest, Id, Op
 from tests.unit.state.applier import OPEN, SESSION, Applier

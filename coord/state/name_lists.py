@@ -69,7 +69,7 @@ class LongList:
 
 
 class LongBody:
-    """The body of a reply that contains a `LongList`. Like that, it has a size in bytes and yields pieces."""
+    """The body of a reply that contains a `LongList`. Its length is in bytes, and it yields pieces."""
 
     def __init__(self, parts: Sequence[bytes | LongList]) -> None:
         self._parts = parts

@@ -30,7 +30,7 @@ the link breaks.
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from enum import IntEnum
 
 from coord.wire.quick_dataclass import QuickDataclass
@@ -140,7 +140,7 @@ class Install(LinkMessage, frozen=True):
     """A complete snapshot of the state at `zxid`."""
 
     zxid: int
-    chunks: Sequence[bytes] | ChunksOnDisk
+    chunks: Iterable[bytes] | ChunksOnDisk
 
 
 class Append(LinkMessage, frozen=True):

@@ -132,7 +132,7 @@ class LongReply:
         self._pieces = chain([ahead], body)
 
     def take_piece(self) -> bytes:
-        """Return the next bytes, of which some must remain."""
+        """Return the next piece. Call this only while `remaining` is positive."""
         piece = next(self._pieces)
         self.remaining -= len(piece)
         return piece

@@ -8,8 +8,8 @@ right after an ordinary installation.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import Final
 from weakref import finalize
@@ -55,11 +55,42 @@ class ReceivedChunks(ChunkCollector):
             self._spooled = self._spooled or SpooledChunks(self._directory, self._keep, self.chunks)
             self._spooled.write_some()
 
-    def take(self) -> Sequence[bytes] | ChunksOnDisk:
+    def take(self) -> Iterable[bytes] | ChunksOnDisk:
         if self._spooled is None:
             return super().take()
         self.is_closed = True  # The later entries would only fill the memory. They are sent again.
         return self._spooled
+
+
+class PackedCollector(ChunkCollector):
+    """The collector of a read replica. The system gets one large buffer back when it is freed, whereas the
+    process would keep the memory of many chunks, and so a second copy of the data."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._packed = _PackedChunks()
+
+    def add(self, chunk: bytes) -> None:
+        self._packed.append(chunk)
+        self.count += 1
+
+    def take(self) -> Iterable[bytes]:
+        packed, self._packed = self._packed, _PackedChunks()
+        self.count = 0
+        return packed
+
+
+class _PackedChunks:
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._offsets = [0]
+
+    def append(self, chunk: bytes) -> None:
+        self._buffer += chunk
+        self._offsets.append(len(self._buffer))
+
+    def __iter__(self) -> Iterator[bytes]:
+        return (bytes(self._buffer[start:end]) for start, end in pairwise(self._offsets))
 
 
 class SpooledChunks(ChunksOnDisk):

@@ -2,6 +2,7 @@
 
 import itertools
 import random
+import sys
 from contextlib import asynccontextmanager
 
 import pytest
@@ -67,9 +68,9 @@ async def test_a_producer_is_refused_and_an_operator_makes_room(tmp_path, size):
         ensemble.kill(*ensemble.ids)
         ensemble.revive()
         await ensemble.until_all_serve()
-        async with ensemble.connect(timeout=30) as operator:
-            await operator.delete_recursive("/data")
-            await operator.create("/after", bytes(10_000))
+        command = [sys.executable, "-m", "coord", "--server", ensemble.hosts(1)]
+        await trio.run_process([*command, "deleteall", "/data"])
+        await trio.run_process([*command, "create", "/after", "x" * 10_000])
 
 
 async def test_saves_succeed_while_a_client_rewrites_a_full_ensemble(tmp_path):

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from coord.server.disk.spare_memory import USABLE_SHARE
+from coord.replica.clients.memory_guard import USABLE_SHARE
 from coord.server.environment import Environment
 
 MIB = 1024 * 1024

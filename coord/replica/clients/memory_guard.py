@@ -25,14 +25,15 @@ FULL_SHARE: Final = 0.78
 """From this share of the limit, a large state stops growing."""
 CLIENTS_SHARE: Final = 0.85
 """The memory below this share is *free*, and clients may take it."""
-SAVES_SHARE: Final = 0.9
-"""Saves may use the memory below this share. From here on, the clients are cut down to their minimum."""
+USABLE_SHARE: Final = 0.9
+"""Saves may use the memory below this share. Above it, the clients keep only their minimum."""
 EXHAUSTED_SHARE: Final = 0.92
 """From this share, no write may enlarge the state."""
 
-LARGE_STATE_SHARE: Final = 2 / 3
 INTERPRETER_BYTES: Final = 48 * 1024 * 1024
-"""A state is large if its copies, each with its interpreter and caches, take this share of the limit."""
+"""The memory of a process besides its state: the interpreter, buffers and caches."""
+LARGE_STATE_SHARE: Final = 2 / 3
+"""A state is large if its copies, each with its interpreter, take this share of the limit."""
 
 MARGIN_SHARE: Final = 1 / 32
 """The clients may always have this share. They must exceed their limit by as much before one is closed."""
@@ -88,7 +89,7 @@ class MemoryGuard:
             self._state_when_full = math.inf
         if self.inspects_writes and self._state_when_full == math.inf:
             self._state_when_full = self._machine.estimated_bytes
-        room_for_log = max(use.limit * SAVES_SHARE - use.used, 0) / 2
+        room_for_log = max(use.limit * USABLE_SHARE - use.used, 0) / 2
         self.paces_writes = self.inspects_writes and use.logged_during_snapshot > room_for_log
         self._limit_connections()
 
@@ -161,7 +162,7 @@ class MemoryGuard:
         """The clients keep what they had when the free memory ran out, until it is nearly exhausted."""
         use = self.use
         minimum = use.limit * MARGIN_SHARE
-        return minimum if use.used >= use.limit * SAVES_SHARE else max(self._clients_when_short, minimum)
+        return minimum if use.used >= use.limit * USABLE_SHARE else max(self._clients_when_short, minimum)
 
     def _limit_connections(self) -> None:
         """The more all connections hold, the less each may add, however many there are."""

@@ -18,12 +18,11 @@ from coord.config import Config
 from coord.internal.system import resources
 from coord.internal.tasks import background_task
 from coord.limits import SNAPSHOT_CHUNK_BYTES
+from coord.replica.clients.memory_guard import INTERPRETER_BYTES, USABLE_SHARE
 from coord.server.disk.background_process import ProcessFailed
 from coord.state.frozen_state import FrozenState, FrozenStates
 from coord.state.machine import Machine
 
-USABLE_SHARE: Final = 0.9
-"""The rest of a limit is left for the kernel and for the server's growth."""
 MINIMUM_SHARE: Final = 1 / 16
 """Work that has no alternative may use this share of the limit even if nothing is spare. A process rarely
 returns the memory that it has freed, so its resident size overstates its use."""
@@ -33,8 +32,6 @@ CRITICAL_SHARE: Final = 0.05
 """A child is ended when less than this share of a limit is free."""
 CHECK_SECONDS: Final = 0.1
 """The interval between measurements while a child or a frozen state exists."""
-CHILD_BYTES: Final = 48 * 1024 * 1024
-"""The size of a child's interpreter and buffers."""
 BUFFERED_CHUNKS: Final = 3
 """How many chunks a frozen state's reader holds at a time."""
 LISTED_PATH_BYTES: Final = 16
@@ -132,14 +129,14 @@ class SpareMemory:
 
     def has_room_for_child(self, state_bytes: int) -> bool:
         """Return whether a child with a state of this size fits, and leaves a frozen state its minimum."""
-        needed = CHILD_BYTES + state_bytes
+        needed = INTERPRETER_BYTES + state_bytes
         return all(needed + pool.size * MINIMUM_SHARE <= pool.spare for pool in self._pools(self._reserved))
 
     @asynccontextmanager
     async def reserve_for_child(self, state_bytes: int) -> AsyncIterator[None]:
         """Reserve a child's memory during the block. If the memory fills up, the block is cancelled, and
         raises `ProcessFailed`. Entering is not a checkpoint."""
-        needed = CHILD_BYTES + state_bytes
+        needed = INTERPRETER_BYTES + state_bytes
         self._reserved += needed
         try:
             self._limit_copies()

@@ -32,7 +32,7 @@ from functools import partial
 from pathlib import Path
 
 from coord.__main__ import main
-from coord.server.disk.spare_memory import USABLE_SHARE
+from coord.replica.clients.memory_guard import USABLE_SHARE
 from coord.server.environment import Environment
 
 DISK = "disk"

@@ -359,6 +359,7 @@ def test_a_fast_writer_is_paced_while_a_snapshot_falls_behind():
     assert rewrite(member, 0) == 10
 
 
+@pytest.mark.slow
 def test_a_paced_client_keeps_its_session():
     member = Filled().measure(0.8, logged=4 * MIB)
     answered = rewrite(member, 400)

@@ -1,4 +1,4 @@
-"""Measures the server's memory for its `MemoryGuard`, the more often the less of it is free."""
+"""Measures the server's memory for its `MemoryGuard`. The interval shrinks as the memory fills up."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from coord.replica.replica import Replica
 from coord.server.disk.spare_memory import SpareMemory
 
 GROWTH_BYTES_PER_MS: Final = 1024 * 1024
-"""No client makes the server grow faster."""
+"""The fastest growth that the meter expects between two measurements."""
 INTERVAL_MS_MAX: Final = 1000
-"""This is also the interval between reads of the limit, which take longer than those of the use."""
+"""The longest interval between measurements. The limit is read only this often, because that is slower."""
 
 
 class MemoryMeter:

@@ -23,11 +23,15 @@ def pack_names(path: str, children: Collection[str]) -> bytes:
     if count <= _NAMES_PER_PIECE:
         return pack_int(count) + _pack_piece(path, children) if count else pack_int(0)
     vector = BytesIO()  # Unlike a join, it returns its contents without a copy.
-    vector.write(pack_int(count))
-    remaining = iter(children)
-    while piece := list(islice(remaining, _NAMES_PER_PIECE)):
-        vector.write(_pack_piece(path, piece))
+    vector.writelines(_pack_in_pieces(path, children, _NAMES_PER_PIECE))
     return vector.getvalue()
+
+
+def _pack_in_pieces(path: str, children: Collection[str], names_per_piece: int) -> Iterator[bytes]:
+    yield pack_int(len(children))
+    remaining = iter(children)
+    while piece := list(islice(remaining, names_per_piece)):
+        yield _pack_piece(path, piece)
 
 
 def _pack_piece(path: str, children: Iterable[str]) -> bytes:
@@ -60,12 +64,8 @@ class LongList:
         return self._size
 
     def __iter__(self) -> Iterator[bytes]:
-        children = self._children
-        count = max(len(children) * _PIECE_BYTES // self._size, 1)
-        count = min(count, _NAMES_PER_PIECE)
-        yield pack_int(len(children))
-        for first in range(0, len(children), count):
-            yield _pack_piece(self._path, children[first : first + count])
+        fitting_names = max(len(self._children) * _PIECE_BYTES // self._size, 1)
+        return _pack_in_pieces(self._path, self._children, min(fitting_names, _NAMES_PER_PIECE))
 
 
 class LongBody:

@@ -10,13 +10,12 @@ from typing import Any, Final
 
 from coord.errors import ProtocolError
 from coord.limits import SMALL_GROWTH_BYTES, ZNODE_BYTES
+from coord.replica.clients.request_limits import CREATES, EPHEMERAL_MODES
 from coord.state.tree import Tree
 from coord.state.writes import ANY_VERSION
 from coord.wire.records import MULTI_WRITE_OPS, REQUEST_OF, CreateMode, Op, operations_of
 
-_CREATES: Final = frozenset({Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL})
-_EPHEMERAL: Final = frozenset({CreateMode.EPHEMERAL, CreateMode.EPHEMERAL_SEQUENTIAL})
-_SEQUENTIAL: Final = frozenset(
+_SEQUENTIAL_MODES: Final = frozenset(
     {
         CreateMode.PERSISTENT_SEQUENTIAL,
         CreateMode.EPHEMERAL_SEQUENTIAL,
@@ -45,7 +44,7 @@ class WriteGrowth:
                 for part, request in operations_of(body, MULTI_WRITE_OPS):
                     self.is_fenced |= self._is_fence(part, request)
                     self._add(part, request)
-            elif op in _CREATES or op in (Op.SET_DATA, Op.SET_ACL):
+            elif op in CREATES or op in (Op.SET_DATA, Op.SET_ACL):
                 self._add(op, REQUEST_OF[op].from_bytes(body))
 
     @property
@@ -69,7 +68,7 @@ class WriteGrowth:
 
     def _add(self, op: int, request: Any) -> None:
         self._operations += 1
-        if op in _CREATES:
+        if op in CREATES:
             self._create(op, request)
         elif op == Op.SET_DATA:
             self._resize(request.path, len(request.data or b""))
@@ -83,11 +82,11 @@ class WriteGrowth:
         size = len(request.data or b"")
         self._bytes += size  # A pending write may delete a znode that exists now.
         self._sizes[request.path] = size
-        if request.path in self._tree.nodes and request.flags not in _SEQUENTIAL:
+        if request.path in self._tree.nodes and request.flags not in _SEQUENTIAL_MODES:
             return  # `ensure_path` needs its `NodeExists`.
         self._bytes += len(request.path)
         self._znodes += 1
-        if op in (Op.CREATE, Op.CREATE2) and request.flags in _EPHEMERAL:
+        if op in (Op.CREATE, Op.CREATE2) and request.flags in EPHEMERAL_MODES:
             self.ephemerals += 1
         else:
             self._persistent += 1

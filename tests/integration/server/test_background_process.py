@@ -23,9 +23,7 @@ REQUESTS = {
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has oom_score_adj")
-@pytest.mark.skipif(
-    is_killed_as_group(Path("/proc/self")), reason="the server would be killed with its child"
-)
+@pytest.mark.skipif(is_killed_as_group(Path("/proc/self")), reason="the server would die with its child")
 @pytest.mark.parametrize(
     "module",
     [

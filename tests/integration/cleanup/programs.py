@@ -143,7 +143,9 @@ def status_of(pid: int) -> dict[str, str]:
 
 
 def wait_until_asleep(pid: int) -> None:
-    wait_until(lambda: status_of(pid)["State"].startswith("S"))
+    """Wait until all threads of the process sleep."""
+    threads = Path(f"/proc/{pid}/task")
+    wait_until(lambda: all(status_of(int(each.name))["State"].startswith("S") for each in threads.iterdir()))
 
 
 def stop(pid: int) -> None:

@@ -252,6 +252,8 @@ def test_a_forked_child_does_not_keep_its_parents_session(zk, programs):
 def test_a_forked_child_closes_only_its_own_session(fork, zk, programs):
     holder = programs.start(zk.hosts, "hold('/parent')")
     cleanup = programs.cleanup_process()
+    # Without the fork handlers, the child hangs in the interpreter if another thread has asked for the GIL.
+    wait_until_asleep(holder.process.pid)
     holder.run(f"""
         if (child := {fork}()) == 0:
             hold('/child')

@@ -120,6 +120,7 @@ _RESULTS_IN_THREADS: Final = {
     ),
     "there is a leader, this raises `WouldBlock`.": "there is a leader, the result is falsy.",
     "this raises `WouldBlock` if one of the locks": "the result is falsy if one of the locks",
+    "is stored even if this call is cancelled": "is stored even if this call times out or is interrupted",
 }
 
 _TASKS_IN_THREADS: Final = {

@@ -19,7 +19,7 @@ _RECIPE_NAMES: Final = (
     "Lock", "MultiLock", "ReadWriteLock", "Semaphore", "Election", "Once", "Timetable",
     "Barrier", "DoubleBarrier", "Queue", "Counter", "Party", "Discovery", "ServiceProvider", "Cache",
     "Partitioner", "Lease", "MultiLease", "RateLimiter", "BrokerRegistry", "Topics", "Controller",
-    "EphemeralNode", "ContenderQueue", "CyclicBarrier",
+    "EphemeralNode", "ContenderQueue", "CyclicBarrier", "MultiRateLimiter",
 )
 # fmt: on
 
@@ -28,6 +28,7 @@ RECIPE_MODULES: Final = {name: lazy_names.MODULES[name] for name in _RECIPE_NAME
 
 RECIPE_OBJECT_MODULES: Final = {
     "Grant": "coord.recipes.base.grant",
+    "Reservation": "coord.recipes.rate_limiter",
     "BarrierMember": "coord.recipes.cyclic_barrier.member",
     "Term": "coord.recipes.kafka.controller_term",
     "PartitionGrant": "coord.recipes.kafka.partition_grant",

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+import trio
+
 from coord.errors import ConnectionLost, CoordError
 
 
@@ -14,6 +16,15 @@ class BadRecord(ValueError):
 
 class BadEntry(ValueError):
     """The bytes of a queue entry do not fit the queue's layout. The message has the reason."""
+
+
+class RateLimited(trio.WouldBlock):
+    """A rate limiter has too few free permits for a call with ``wait=False``."""
+
+    def __init__(self, *args: object, retry_after: float = 0.0) -> None:
+        super().__init__(*args)
+        self.retry_after = retry_after
+        """The seconds until enough permits are free, if no other call takes or returns any."""
 
 
 class GrantLost(CoordError):

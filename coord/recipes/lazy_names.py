@@ -51,7 +51,7 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.queues.pending": "PendingItem",
     "coord.recipes.queues.queue": "Queue",
     "coord.recipes.queues.status": "QueueStatus",
-    "coord.recipes.rate_limiter": "RateLimiter",
+    "coord.recipes.rate_limiter": "MultiRateLimiter RateLimiter Reservation",
     "coord.recipes.read_write_lock": "ReadWriteLock",
     "coord.recipes.semaphore.semaphore": "Semaphore",
     "coord.recipes.timetables.layout": "RunRecord",

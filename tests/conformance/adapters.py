@@ -45,6 +45,11 @@ LEASE_EXEMPTIONS = (
         Rule.REFUSAL, "Each call reads the stored lease, and the object remembers nothing between calls."
     ),
 )
+RATE_EXEMPTIONS = (
+    Exemption(Rule.GRANTS, "A permit is consumed when it is granted, so it cannot be lost."),
+    UNCOUNTED_PARTICIPANTS,
+    ONLY_IN_COORD,
+)
 BAD_TIMEOUTS = (("timeout", -2), ("timeout", nan))
 
 
@@ -196,18 +201,21 @@ class MultiLease(Lease):
         return len(await self.make().holders())
 
 
-class RateLimiter(Adapter):
+class RateLimiterPause(Adapter):
     recipe = "RateLimiter"
-    exemptions = (
-        Exemption(Rule.GRANTS, "A permit is consumed when it is granted, so it cannot be lost."),
-        UNCOUNTED_PARTICIPANTS,
-        ONLY_IN_COORD,
-    )
-    waits = stands_by = has_timeout = True
-    invalid = (("limit", 0), ("period", nan), ("permits", 2), *BAD_TIMEOUTS)
+    invalid = (("seconds", -1), ("seconds", nan), ("seconds", "5"))
 
     def make(self):
         return self.api.RateLimiter(self.zk, self.path, **self.pick(limit=1, period=5))
+
+    async def use(self):
+        await self.body(await self.make().pause(**self.pick(seconds=5)))
+
+
+class RateLimiter(RateLimiterPause):
+    exemptions = (*RATE_EXEMPTIONS,)
+    waits = stands_by = has_timeout = True
+    invalid = (("limit", 0), ("period", nan), ("permits", 2), *BAD_TIMEOUTS)
 
     async def use(self):
         await self.body(await self.make().acquire(**self.pick("permits", "timeout")))
@@ -220,6 +228,24 @@ class RateLimiter(Adapter):
     async def occupy(self):
         async with self.api.Lock(self.zk, f"{self.path}/waiters", b"1") as grant:  # a waiter that hangs
             await self.body(grant)
+
+
+class MultiRateLimiter(RateLimiter):
+    """The options apply to the second limiter. The first one always has free permits, and gets a refund."""
+
+    recipe = "MultiRateLimiter"
+    exemptions = (*RATE_EXEMPTIONS,)
+
+    def make(self):
+        return self.api.MultiRateLimiter(
+            self.api.RateLimiter(self.zk, f"{self.path}-first", 1000, 5), super().make()
+        )
+
+    async def use(self):
+        permits = self.options.get("permits", 1)
+        reservation = await self.make().acquire(2, permits, **self.pick("timeout"))
+        await reservation.settle(1, permits)
+        await self.body(reservation)
 
 
 # -- leaders and jobs -----------------------------------------------------------------------------------

@@ -45,7 +45,7 @@ REJECTIONS = (TypeError, ValueError, BadArguments)
 NOT_PICKLABLE = ("Lease", "MultiLease", "Partitioner", "Timetable")
 """These recipes refuse to be pickled, even with a `LazyClient`."""
 
-RAISE_IN_THREADS = ("Once", "Queue", "RateLimiter")
+RAISE_IN_THREADS = ("MultiRateLimiter", "Once", "Queue", "RateLimiter")
 """In threads, these recipes raise if ``wait=False`` finds them busy. The others return a falsy value."""
 
 

@@ -68,6 +68,10 @@ class Program:
         async with registry.register(self.api.BrokerInfo(1)) as me:
             yield registry, me
 
+    def quota(self):
+        limiters = (self.api.RateLimiter(self.zk, path, 1, DAY_SECONDS) for path in ("/a", "/b"))
+        return self.api.MultiRateLimiter(*limiters)
+
     async def create_topic(self):
         topics = self.api.Topics(self.zk)
         await topics.create("orders", {0: [1]})
@@ -168,6 +172,28 @@ class Waits(Program):
 
     async def rate_second(self):
         await self.call(self.api.RateLimiter(self.zk, "/a", 1, DAY_SECONDS).acquire)
+
+    async def rate_paused(self):
+        limiter = self.api.RateLimiter(self.zk, "/a", 1, 1)
+        await limiter.pause(DAY_SECONDS)
+        await self.call(limiter.acquire)
+
+    async def multi_rate_front(self):
+        quota = self.quota()
+        await quota.acquire()
+        await self.call(quota.acquire)
+
+    async def multi_rate_second(self):
+        await self.call(self.quota().acquire)
+
+    async def settle_in_outage(self):
+        reservation = await self.quota().acquire()
+        await self.stop_server()
+        await self.call(reservation.settle, 0, 2)
+
+    async def pause_in_outage(self):
+        await self.stop_server()
+        await self.call(self.api.RateLimiter(self.zk, "/a", 1, 1).pause, 1)
 
     async def partitioner(self):
         await self.api.Partitioner(self.zk, "/a", items={"a"}, settle=0).run(self.hold)
@@ -353,6 +379,7 @@ class Partners(Program):
     semaphore_without_limit = semaphore
     election_run_waiting = lead
     rate_second = Waits.rate_front
+    multi_rate_second = Waits.multi_rate_front
     controller_standby = Waits.controller
 
 

@@ -17,8 +17,8 @@ from tests.conformance.rules import Rule
 PERIOD = 5
 
 
-def _check_of(own_adapter):
-    return check(Rule.LIMITS, lambda adapter: adapter is own_adapter)
+def _check_of(*own_adapters):
+    return check(Rule.LIMITS, lambda adapter: adapter in own_adapters)
 
 
 def _wait_for_entries(scene, actor, count):
@@ -62,7 +62,7 @@ def a_decorated_function_follows_set_limit(scene):
     _follow_set_limit(scene, is_decorated=True)
 
 
-@_check_of(adapters.RateLimiter)
+@_check_of(adapters.RateLimiter, adapters.MultiRateLimiter)
 def the_lowest_rate_limit_applies_until_its_permits_expire(scene):
     high = {"limit": 200, "period": PERIOD}
     running = scene.start("keep_using", **high)

@@ -31,7 +31,7 @@ KEEP_TRYING = (adapters.Party, adapters.Discovery)
 
 def _only_waits(adapter):
     """Whether the recipe's state in the client belongs to a wait, and not to a grant or a block."""
-    return adapter in (adapters.Barrier, adapters.RateLimiter)
+    return adapter in (adapters.Barrier, adapters.RateLimiter, adapters.MultiRateLimiter)
 
 
 # -- faults ---------------------------------------------------------------------------------------------

@@ -83,7 +83,7 @@ def peers_get_time_to_return_after_an_outage(scene):
     assert pick() is None
 
 
-@check(Rule.RESTART_COST, lambda adapter: adapter is adapters.RateLimiter)
+@check(Rule.RESTART_COST, lambda adapter: issubclass(adapter, adapters.RateLimiter))
 def permits_keep_their_age(scene):
     """Each run of a job is a new process, and on ``local:`` also starts a new server."""
 

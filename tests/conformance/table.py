@@ -15,10 +15,10 @@ NOT_RECIPES = {
     "layouts and codecs": "CURATOR CURATOR_LATCH KAZOO KAZOO_SHALLOW Kind Layout INT32 INT64 TEXT",
     "exceptions": """BadEntry BarrierBroken BarrierLost BrokerIdTaken ControllerMoved EndpointTaken GrantLost
         ItemLost LayoutConflict LeadershipLost LockLost MemberNameTaken NotLeader OutcomeUnknown PermitLost
-        NotEnoughReplicas RECIPE_ERRORS SemaphoreMismatch WrongCluster""",
+        NotEnoughReplicas RateLimited RECIPE_ERRORS SemaphoreMismatch WrongCluster""",
     "objects that a recipe returns, which are checked with that recipe": """CacheEvents CachedTree Grant Item
         LiveConfig Membership PartitionGrant PartyChanges Registration Run ServiceChanges ServiceMember
-        BarrierMember FollowerTracker Term""",
+        BarrierMember FollowerTracker Reservation Term""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
         Member Participant PendingItem QueueStatus
         PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord

@@ -186,6 +186,28 @@ for fork in (os.fork, fork_in_c):
     in_child(fork, lambda: print("digest" in [identity.scheme for identity in zk.who_am_i()]))
 """
 
+RESERVATION = """
+zk = blocking.LazyClient(sys.argv[1])
+quota = blocking.MultiRateLimiter(*(blocking.RateLimiter(zk, path, 10, 3600) for path in ("/a", "/b")))
+reservation = quota.acquire(5, 5)
+
+def use_quota():
+    try:
+        reservation.settle(0, 0)
+    except blocking.ForkedClient:
+        print("refused")
+    quota.acquire(2, 2).settle(1, 1)
+
+for fork in (os.fork, fork_in_c):
+    in_child(fork, use_quota)
+reservation.settle(4, 4)
+quota.acquire(4, 4, wait=False)
+try:
+    quota.acquire(wait=False)
+except blocking.RateLimited:
+    print("full")
+"""
+
 EXIT_HANDLERS = """
 zk = blocking.LazyClient(sys.argv[1])
 
@@ -250,6 +272,11 @@ def test_any_call_can_be_the_first_after_a_fork_without_handlers(coord_server):
 @pytest.mark.slow
 def test_a_child_inherits_the_hosts_and_credentials(coord_server):
     assert run(SETTINGS, coord_server) == ["True", "True"]
+
+
+@pytest.mark.slow
+def test_a_child_settles_its_own_reservations_but_not_those_of_its_parent(coord_server):
+    assert run(RESERVATION, coord_server) == ["refused", "refused", "full"]
 
 
 @pytest.mark.slow

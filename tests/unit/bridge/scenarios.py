@@ -333,7 +333,32 @@ async def rate_limiter(c: Any, zk: Any) -> None:
             await limiter.acquire(**options)
         except (c.WouldBlock, TimeoutError) as error:
             errors.append(type(error))
-    assert errors == [c.WouldBlock, c.TooSlowError]
+    assert errors == [c.RateLimited, c.TooSlowError]
+
+
+async def multi_rate_limiter(c: Any, zk: Any) -> None:
+    requests = c.RateLimiter(zk, "/requests", 10, 60)
+    quota = c.MultiRateLimiter(requests, c.RateLimiter(zk, "/tokens", 100, 3600))
+    reservation = await quota.acquire(1, 100, timeout=60)
+    assert isinstance(reservation, c.Reservation)
+    try:
+        await quota.acquire(wait=False)
+        raise AssertionError
+    except c.WouldBlock as error:
+        assert error.retry_after == 3600
+    await reservation.settle(1, 10)
+    try:
+        await reservation.settle(1, 0)
+        raise AssertionError
+    except RuntimeError as error:
+        assert "already been settled" in str(error)
+    assert await quota.acquire(1, 89, wait=False)
+    await requests.pause(30)
+    try:
+        await quota.acquire(wait=False)
+        raise AssertionError
+    except c.RateLimited as error:
+        assert error.retry_after == 30
 
 
 async def party(c: Any, zk: Any) -> None:

@@ -244,13 +244,39 @@ def test_equal_semaphores_follow_a_new_limit(zk):
         assert len(semaphore.holders()) == 2
 
 
-def test_equal_limiters_remember_when_they_saw_a_permit(world, zk):
-    limiter = blocking.RateLimiter(zk, "/rate", 1, 2, monotonic_only=True)
+def quota_of(zk, limit, period, **options):
+    limiters = (blocking.RateLimiter(zk, path, limit, period, **options) for path in ("/tenant", "/all"))
+    return blocking.MultiRateLimiter(*limiters)
+
+
+@pytest.mark.parametrize(
+    "make", [lambda zk, *args, **options: blocking.RateLimiter(zk, "/rate", *args, **options), quota_of]
+)
+def test_equal_limiters_remember_when_they_saw_a_permit(world, zk, make):
+    limiter = make(zk, 1, 2, monotonic_only=True)
     assert copy_of(limiter).acquire(wait=False)
     with pytest.raises(blocking.WouldBlock):
         copy_of(limiter).acquire(wait=False)
     world.pass_time(3)
     assert copy_of(limiter).acquire(wait=False)
+
+
+def test_limiters_that_were_sent_separately_can_be_combined(zk):
+    limiters = [copy_of(blocking.RateLimiter(zk, path, 1, 60)) for path in ("/tenant", "/all")]
+    blocking.MultiRateLimiter(*limiters).acquire().settle(0, 0)
+    assert copy_of(quota_of(zk, 1, 60)).acquire(wait=False)
+
+
+def test_a_reservation_is_neither_pickled_nor_deep_copied(zk):
+    quota = quota_of(zk, 1, 60)
+    reservation = quota.acquire()
+    for duplicate in (pickle.dumps, copy.deepcopy):
+        with pytest.raises(TypeError, match="cannot be pickled"):
+            duplicate(reservation)
+    copy.copy(reservation).settle(0, 0)
+    with pytest.raises(RuntimeError, match="already been settled"):
+        reservation.settle(0, 0)
+    assert quota.acquire(wait=False)
 
 
 def test_equal_providers_avoid_a_failing_instance(zk):
@@ -297,6 +323,7 @@ USES = {
     "Election": (("/path",), lambda election: enter(election.lead())),
     "Once": (("/path",), lambda once: enter(once.turn("monday"))),
     "RateLimiter": (("/path", 100, 1), lambda limiter: limiter.acquire()),
+    "MultiRateLimiter": ((100, 1), lambda quota: quota.acquire(2, 2).settle(1, 3)),
     "Counter": (("/path",), lambda counter: counter.add(1)),
     "Queue": (("/path",), lambda queue: (queue.put(b""), queue.size(), queue.status())),
     "Barrier": (("/path",), lambda barrier: barrier.wait()),
@@ -327,7 +354,8 @@ def test_a_new_copy_needs_no_more_requests_than_a_used_object(world, name):
     arguments, use = USES[name]
     observer = Counting()
     options = {"layout": blocking.KAZOO} if name == "DoubleBarrier" else {}
-    recipe = getattr(blocking, name)(blocking.LazyClient(world.hosts), *arguments, **options)
+    make_recipe = quota_of if name == "MultiRateLimiter" else getattr(blocking, name)
+    recipe = make_recipe(blocking.LazyClient(world.hosts), *arguments, **options)
     received = copy_of(blocking.LazyClient(world.hosts))
     received._real._options["observer"] = observer  # no pickle has one
     kept = copy_of(recipe)
@@ -533,6 +561,16 @@ def test_a_task_can_send_its_error_back():
         error = cls(7 if cls is coord.RequestTooLarge else "why", path="/a", operation="create")
         received = copy_of(error)
         assert (type(received), str(received), vars(received)) == (cls, str(error), vars(error))
+
+
+def test_a_task_can_send_the_refusal_of_a_limiter_back(zk):
+    quota = quota_of(zk, 1, 60)
+    quota.acquire()
+    with pytest.raises(blocking.RateLimited) as caught:
+        quota.acquire(wait=False)
+    received = copy_of(caught.value)
+    assert (type(received), str(received)) == (recipes.RateLimited, str(caught.value))
+    assert received.retry_after == pytest.approx(60, abs=1)
 
 
 def test_a_task_can_send_the_cause_of_a_timeout_back(zk):

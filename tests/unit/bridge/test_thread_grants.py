@@ -37,7 +37,8 @@ def zk(world: World) -> Any:
 @pytest.mark.parametrize("other", [{}, {"blocking": True, "wait": True}, {"blocking": False, "wait": False}])
 @pytest.mark.parametrize("name", ["blocking", "wait"])
 def test_a_mistaken_flag_is_refused(zk, name, other, mistake):
-    for recipe in (Lock(zk, "/a"), blocking.RateLimiter(zk, "/b", 1, 1)):
+    limiter = blocking.RateLimiter(zk, "/b", 1, 1)
+    for recipe in (Lock(zk, "/a"), limiter, blocking.MultiRateLimiter(limiter)):
         with pytest.raises(TypeError, match=f"{name} must be True or False"):
             recipe.acquire(**other | {name: mistake})
 
@@ -243,8 +244,9 @@ def test_acquire_accepts_the_defaults_of_its_signature(world: World, zk: Client,
                 pytest.fail("the block ran without the lock")
 
 
-def test_a_rate_limiter_accepts_the_defaults_of_its_signature(world: World, zk: Client) -> None:
-    limiter = blocking.RateLimiter(zk, "/a", 1, 3600)
+@pytest.mark.parametrize("wrap", [lambda limiter: limiter, blocking.MultiRateLimiter], ids=["one", "multi"])
+def test_a_rate_limiter_accepts_the_defaults_of_its_signature(world: World, zk: Client, wrap: Any) -> None:
+    limiter = wrap(blocking.RateLimiter(zk, "/a", 1, 3600))
     assert call_with_defaults(limiter.acquire)
     for keyword in ("blocking", "wait"):
         with pytest.raises(trio.WouldBlock):

@@ -19,6 +19,7 @@ from coord.recipes import (
     DoubleBarrier,
     Lease,
     Lock,
+    MultiRateLimiter,
     Once,
     Party,
     Queue,
@@ -73,6 +74,13 @@ async def use_lock(zk: coord.Client, work: Work) -> None:
         await work()
 
 
+async def use_multi_rate_limiter(zk: coord.Client, work: Work) -> None:
+    limiters = [RateLimiter(zk, f"{PATH}/{name}", 2, 1) for name in ("tenant", "all")]
+    reservation = await MultiRateLimiter(*limiters).acquire(2, 1)
+    await work()
+    await reservation.settle(1, 2)
+
+
 async def use_once(zk: coord.Client, work: Work) -> None:
     async with Once(zk, PATH).turn("today"):
         await work()
@@ -95,6 +103,11 @@ async def use_queue(zk: coord.Client, work: Work) -> None:
 
 async def use_rate_limiter(zk: coord.Client, work: Work) -> None:
     await RateLimiter(zk, PATH, 1, 1).acquire()
+    await work()
+
+
+async def use_rate_limiter_pause(zk: coord.Client, work: Work) -> None:
+    await RateLimiter(zk, PATH, 1, 1).pause(1)
     await work()
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 import pickle
 
@@ -13,12 +12,10 @@ import coord
 from coord.testing import embedded_ensemble, embedded_server
 from coord.wire.records import Op
 from recipes import LayoutConflict, RateLimiter
-from tests.unit.recipes.faults import cancel_everywhere, open_world
+from tests.unit.recipes.faults import cancel_everywhere
 from tests.unit.recipes.lost_replies import lose_reply
+from tests.unit.recipes.rates.logs import PATH, PERIOD, counted, is_granted, seconds_of, stored_log
 from tests.unit.recipes.wall_clocks import clock_error, virtual_wall_clocks
-
-PATH = "/rate"
-PERIOD = 20.0
 
 
 @pytest.fixture
@@ -26,40 +23,8 @@ def tick_time():
     return 10.0
 
 
-@pytest.fixture
-def virtual(autojump_clock):
-    """Virtual time for all clocks. Tests with this fixture start their own server."""
-    with virtual_wall_clocks():
-        yield
-
-
-@pytest.fixture
-async def world(virtual):
-    async with open_world(1) as world:
-        yield world
-
-
 async def seconds_for(limiter, permits=1):
-    began = trio.current_time()
-    await limiter.acquire(permits)
-    return pytest.approx(trio.current_time() - began, abs=0.01)
-
-
-async def is_granted(limiter, permits=1):
-    try:
-        await limiter.acquire(permits, wait=False)
-    except trio.WouldBlock:
-        return False
-    return True
-
-
-async def stored_log(zk):
-    data, _ = await zk.get(f"{PATH}/state")
-    return json.loads(data)["log"] if data else []
-
-
-async def counted(zk):
-    return sum(entry[1] for entry in await stored_log(zk))
+    return await seconds_of(limiter.acquire, permits)
 
 
 # -- on any server, also Apache ZooKeeper ---------------------------------------------------------------

@@ -12,22 +12,11 @@ import coord
 from coord.wire.records import Op
 from recipes import LayoutConflict, RateLimiter
 from tests.support.latency import distant_clients
-from tests.unit.recipes.faults import cancel_everywhere, open_world
+from tests.unit.recipes.faults import cancel_everywhere
 from tests.unit.recipes.overload import PROCESSES, ROUND_TRIP, grants_per_second, offer
-from tests.unit.recipes.rates.test_rate_limiter import PATH, PERIOD, counted, is_granted
-from tests.unit.recipes.wall_clocks import virtual_wall_clocks
+from tests.unit.recipes.rates.logs import PATH, PERIOD, counted, is_granted
 
-
-@pytest.fixture(autouse=True)
-def virtual(autojump_clock):
-    with virtual_wall_clocks():
-        yield
-
-
-@pytest.fixture
-async def world():
-    async with open_world(2) as world:
-        yield world
+pytestmark = pytest.mark.usefixtures("virtual")
 
 
 # -- overload -------------------------------------------------------------------------------------------
@@ -83,6 +72,34 @@ async def test_the_callers_of_several_processes_are_served_in_order_of_arrival(w
             nursery.start_soon(call, number, process)
             await world.settle()
     assert served == list(range(8))
+
+
+async def test_the_substitute_for_a_cancelled_call_returns_last(world):
+    member = world.members[0]
+
+    async def call(name):
+        await limiter.acquire()
+        served.append(name)
+
+    for attempt in range(20):  # trio resumes tasks in a random order
+        limiter, served = RateLimiter(member.zk, f"/rate{attempt}", 3, PERIOD), []
+        await limiter.acquire()
+        member.proxy.hold(Op.MULTI_READ)
+        async with trio.open_nursery() as nursery, trio.open_nursery() as leaving:
+            for tasks, name in ((leaving, "a"), (nursery, "b"), (nursery, "c")):
+                tasks.start_soon(call, name)
+                await world.settle()
+            member.proxy.let_pass()
+            is_held = member.proxy.hold(Op.MULTI)
+            await is_held.wait()
+            leaving.cancel_scope.cancel()
+            nursery.start_soon(let_pass_later, world, member)
+        assert served == ["b", "c"]
+
+
+async def let_pass_later(world, member):
+    await world.settle()
+    member.proxy.let_pass()
 
 
 async def test_a_small_call_is_served_when_a_large_one_ahead_of_it_leaves(world):

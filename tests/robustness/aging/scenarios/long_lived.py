@@ -32,7 +32,8 @@ async def timeouts_and_cancellations(site, zk):
         recipes.Queue(zk, "/queue").take,
         recipes.CyclicBarrier(zk, "/cyclic", 2).enter,
     ]
-    waits = [recipes.Barrier(zk, "/barrier").wait, limiter.acquire]
+    quota = recipes.MultiRateLimiter(recipes.RateLimiter(zk, "/free-limiter", 1, 10**6), limiter)
+    waits = [recipes.Barrier(zk, "/barrier").wait, limiter.acquire, quota.acquire]
 
     async def cycle(key):
         for block in blocks:

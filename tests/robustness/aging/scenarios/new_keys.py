@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+import trio
+
 import coord
 import recipes
 from tests.robustness.aging.growth import KnownGrowth, remaining_znodes
 from tests.robustness.aging.scenario import enter_and_leave, scenario
 
 PERSISTENT_PATH = "The recipe's path is a persistent znode and not a container, so the server keeps it."
+STORED_PERMITS = "A limiter stores its recent permits, which outlast their clients."
 
 
 async def take_and_release(lease):
@@ -92,9 +97,28 @@ async def semaphores(site, zk):
     yield lambda key: enter_and_leave(recipes.Semaphore(zk, f"/semaphores/{key}", 2))
 
 
-@scenario(remaining_znodes("A limiter stores its recent permits, which outlast their clients.", 3))
+@scenario(remaining_znodes(STORED_PERMITS, 3))
 async def rate_limiters(site, zk):
     yield lambda key: recipes.RateLimiter(zk, f"/limiters/{key}", 5, 1).acquire()
+
+
+@scenario(remaining_znodes(STORED_PERMITS, 3))
+async def tenants_with_a_shared_rate_limiter(site, zk):
+    shared = recipes.RateLimiter(zk, "/shared", 1000, 0.05)
+
+    async def cycle(key):
+        tenant = recipes.RateLimiter(zk, f"/tenants/{key}", 5, 60)
+        quota = recipes.MultiRateLimiter(tenant, shared)
+        reservation = await quota.acquire(5, 1)
+        await reservation.settle(1, 2)
+        await quota.acquire()
+        await tenant.pause(60)
+        with suppress(recipes.RateLimited):
+            await quota.acquire(wait=False)
+        with trio.move_on_after(0.1):
+            await quota.acquire()
+
+    yield cycle
 
 
 @scenario(remaining_znodes("The value of a counter is live state.", 1))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import combinations_with_replacement, count
+from itertools import count
 from typing import Final
 
 import trio
@@ -25,7 +25,6 @@ from recipes import (
     OutcomeUnknown,
     Partitioner,
     Queue,
-    RateLimiter,
     ReadWriteLock,
     Retry,
     Semaphore,
@@ -33,6 +32,7 @@ from recipes import (
 from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS
 from tests.robustness.simulation.recipes.partition_leaders import partition_leaders
 from tests.robustness.simulation.recipes.pipeline import pipeline
+from tests.robustness.simulation.recipes.rate_limiters import rate_limiters
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
 from tests.support import waiting
 
@@ -263,28 +263,6 @@ async def queue(work: Workload) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def rate_limiter(work: Workload) -> None:
-    """A permit is granted at some moment of its call, so no span of time can contain too many whole calls."""
-    limit, period = 3, 1.5
-    limiters = {zk: RateLimiter(zk, PATH, limit, period) for zk in work.clients}
-    calls: list[tuple[float, float]] = []
-
-    async def attempt(zk: Client) -> None:
-        began = trio.current_time()
-        await limiters[zk].acquire(**work.wait_options())
-        calls.append((began, trio.current_time()))
-        work.done["permits"] += 1
-
-    async with trio.open_nursery() as nursery:
-        for _ in range(3):  # the concurrent calls of a client share their writes
-            nursery.start_soon(work.contend, attempt, 3)
-    moments = sorted(moment for call in calls for moment in call)
-    for start, end in combinations_with_replacement(moments, 2):
-        granted = sum(start <= began and ended <= end for began, ended in calls)
-        allowed = limit * (1 + (end - start + 0.002) // period)  # the server counts milliseconds
-        assert granted <= allowed, f"{granted} permits are granted from {start:.3f} to {end:.3f}"
-
-
 # -- barriers -------------------------------------------------------------------------------------------
 
 
@@ -424,7 +402,7 @@ SCENARIOS: Final[dict[str, Callable[[Workload], Awaitable[None]]]] = {
     "barrier": barrier,
     "double barrier": double_barrier,
     "partitioner": partitioner,
-    "rate limiter": rate_limiter,
+    "rate limiters": rate_limiters,
     "watches": watches,
     "resumed session": resumed_session,
     "partition leaders": partition_leaders,

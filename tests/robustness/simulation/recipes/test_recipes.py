@@ -44,6 +44,7 @@ def test_every_recipe_keeps_its_guarantee():
     results = ["exclusive grants", "shared grants", "permits", "transactions", "resumed sessions"]
     events = [*faults, *results, "barrier passages", "double barrier passages", "leader writes"]
     events += ["renewals", "replaced hung holders", "voluntary moves"]
+    events += ["joint grants", "refunds", "excesses", "pauses"]
     events += ["pipeline results", "jobs enqueued without a reply", "refused commits of a frozen leader"]
     for role in ("leader", "first stage", "second stage"):
         events += [f"{fault} of a {role}" for fault in FAULT_WEIGHTS if fault != "none"]

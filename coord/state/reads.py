@@ -184,7 +184,7 @@ def _select_children(
     children = tree.child_indexes.select(node, selector, request.count, join(path, request.name))
     if request.watch:
         watches.add_child(path, caller)
-    if selector >= ChildSelector.NEIGHBORS:
+    if selector in (ChildSelector.NEIGHBORS, ChildSelector.NEWEST):
         watches.contenders.add(caller)
     reply = pack_names(path, children) + node.pack_stat() + _LAST_PAGE
     if selector == _NEWEST and request.name:

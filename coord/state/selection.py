@@ -25,7 +25,8 @@ from coord.wire.records import ChildSelector
 FEW_CHILDREN: Final = 8
 """A znode with at most this many children needs no index, because all of them are returned."""
 SELECTED_MAX: Final = 100
-"""If the series would contribute more children than this, all children are returned instead."""
+"""If the series would contribute more children than this, beyond the requested count, all children are
+returned instead."""
 CHUNK_KEYS_MAX: Final = 1000
 
 _SEQUENCE: Final = re.compile(r"(?:(?<![0-9A-Za-z])-[0-9]{10}|-[0-9]{9}|[0-9]{10})\Z")
@@ -158,9 +159,15 @@ class ChildIndexes:
             anchor = next(reversed(children))
             if self._nodes[anchor].czxid != parent.pzxid:
                 return ()
-        key = self._series_key(anchor) if anchor in children else None
-        selected = list(islice(_from_each_series(index.sorted, key and key[1]), SELECTED_MAX + 1))
-        if len(selected) > SELECTED_MAX:
+        if selector == ChildSelector.FRONT:
+            keys = _front_of_each_series(index.sorted, count)
+            most = count + SELECTED_MAX
+        else:
+            key = self._series_key(anchor) if anchor in children else None
+            keys = _from_each_series(index.sorted, key and key[1])
+            most = SELECTED_MAX
+        selected = list(islice(keys, most + 1))
+        if len(selected) > most:
             index.has_overflowed = True
             return children
         return {path: None for _, _, path in selected}
@@ -196,3 +203,15 @@ def _from_each_series(keys: SortedKeys, number: int | None) -> Iterator[SeriesKe
                     break
                 yield key
         front = list(islice(keys.starting_at(end), 2))
+
+
+def _front_of_each_series(keys: SortedKeys, count: int) -> Iterator[SeriesKey]:
+    """Yield the first `count` keys of each series."""
+    first = next(iter(keys), None) if count else None
+    while first is not None:
+        end = first[0], _BEYOND_NUMBERS
+        for key in islice(keys.starting_at(first), count):
+            if key > end:
+                break
+            yield key
+        first = next(keys.starting_at(end), None)

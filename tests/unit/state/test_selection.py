@@ -30,7 +30,7 @@ from coord.wire.records import (
 )
 from tests.unit.state.applier import OPEN, OTHER, SESSION, Applier, Caller, only
 
-FIRST, ENDS, NEIGHBORS, NEWEST = ChildSelector
+FIRST, ENDS, NEIGHBORS, NEWEST, FRONT = ChildSelector
 FORMS = (
     "{0.hex}__lock__",
     "{0.hex}__lock__",
@@ -128,6 +128,34 @@ def test_a_selection_has_the_same_size_in_a_long_queue():
     assert sorted(select(log, NEWEST)) == [*names[:2], *names[-2:]]
     assert select(log, FIRST, 3) == names[:3]
     assert select(log, FIRST, 2**40) == names
+    assert select(log, FRONT, 500) == names[:500]
+    assert select(log, FRONT, 2**40) == names
+
+
+def test_the_front_has_the_first_children_of_each_series():
+    log = with_waiters(0)
+    for number in range(12, 0, -1):  # The order of the names is not that of the sequence numbers.
+        log.create(f"/q/{number:032x}__lock__", flags=3)
+        log.create(f"/q/{number:032x}__rlock__", flags=3)
+    log.create("/q/note-", flags=2)
+    log.create("/q/plain")
+    names = children(log)
+    assert sorted(select(log, FRONT, 3)) == sorted([*names[:6], names[-2]])
+    assert select(log, FRONT, 0) == []
+    assert not log.watches.contenders
+
+
+@pytest.mark.parametrize("series", [1, 5])
+def test_the_estimated_cost_of_the_front_covers_its_reply(series):
+    def estimate(body):
+        return LONG_READS[Op.GET_CHILDREN2].estimate(log.machine, Caller(), body)
+
+    log = with_waiters(0)
+    for number in range(series * 100):
+        log.create(f"/q/{number:032x}-kind{number % series}-", flags=3)
+    listed = len(select(log, FRONT, 60))
+    assert listed == (60 if series == 1 else 500)
+    assert estimate(request(FRONT, 60)) >= estimate(pack_path_watch("/q", False)) * listed // (series * 100)
 
 
 @pytest.mark.parametrize("siblings", [0, 20])

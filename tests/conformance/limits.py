@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import trio
 
-from coord.recipes.semaphore.semaphore import BRIEF_WAIT_SECONDS
+from coord.recipes.semaphore.taking import BRIEF_WAIT_SECONDS
 from recipes import LayoutConflict, SemaphoreMismatch
 from tests.conformance import adapters
 from tests.conformance.checks import check

@@ -1,8 +1,9 @@
-"""Detects a nested request for permits that waits behind a waiter that needs the caller's own permits.
+"""Each waiter publishes its *demand* in the GUID of its znode in the queue. The name keeps its format, so
+kazoo and Curator are not affected.
 
-The semaphore is fair, so the caller cannot pass that waiter, and neither is ever served. To make this
-visible, each waiter publishes its *demand* in the GUID of its znode in the queue. The name keeps its format,
-so kazoo and Curator are not affected. Their waiters count as wanting one permit.
+The demands show a contender whether it may pass. They also reveal a nested request for permits that waits
+behind a waiter that needs the caller's own permits. The caller cannot pass that waiter, and neither is ever
+served. For this check, an attempt and a waiter without a published demand count as wanting one permit.
 
 - Only a caller that holds permits, and is not the head of the queue, examines the queue.
 - It does so after joining the queue, so of two callers that block each other, the later one notices.
@@ -13,27 +14,42 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
+from enum import IntEnum
 from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from coord import ACL, Client, Watch
+from coord import ACL, Client, NoNode, Perms
+from coord.client.compound_operations import select_children
+from coord.client.observer import expecting
 from coord.internal.retry import Retry
 from coord.internal.tasks import background_task
-from coord.recipes.base.contender_names import Layout, ahead_of, named
+from coord.recipes.base.contender_names import ContenderName, Layout, ahead_of, named
 from coord.recipes.base.contender_queue import WaitQueue
 from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.reentrancy import LockRequest
-from coord.recipes.base.timeouts import LongWait
+from coord.recipes.base.timeouts import LongWait, WaitLimit
+from coord.recipes.semaphore.permit_counter import PermitCounter
+from coord.wire.records import ChildSelector
 
 _COUNT_MAX: Final = 0xFFFFFF
 _PUBLISHED: Final = re.compile(
-    r"(?P<wanted>[0-9a-f]{6})(?P<held>[0-9a-f]{6})8(?P<is_unbounded>[01])[0-9a-f]{18}(?:__lock__|lock)[0-9]+"
+    r"(?P<wanted>[0-9a-f]{6})(?P<held>[0-9a-f]{6})8(?P<wait>[012])[0-9a-f]{18}(?:__lock__|lock)[0-9]+"
 )
 """Matches a name without its dashes and Curator's prefix. A random GUID has a 4 in place of the 8."""
 
 _ADVICE: Final = ", and an earlier waiter needs those permits: acquire all permits in one call"
+
+
+class Wait(IntEnum):
+    """How long a waiter stays in the queue. The value is a digit of its GUID."""
+
+    ORDINARY = 0
+    UNBOUNDED = 1
+    """It holds permits, and is known to wait without a timeout."""
+    ATTEMPT = 2
+    """It leaves if it cannot be served soon."""
 
 
 class Demand(NamedTuple):
@@ -42,28 +58,34 @@ class Demand(NamedTuple):
     wanted: int = 1
     held: int = 0
     """The permits that it cannot release while it waits."""
-    is_unbounded: bool = False
-    """Whether it holds permits, and is known to wait without a limit."""
+    wait: Wait = Wait.ORDINARY
 
     def in_guid(self, guid: UUID) -> UUID:
         """Return a UUID of version 8 (custom) that has this demand, and the last random bits of `guid`."""
         wanted = min(self.wanted, _COUNT_MAX)
         held = min(self.held, _COUNT_MAX)
-        return UUID(f"{wanted:06x}{held:06x}8{self.is_unbounded:x}{guid.hex[14:]}")
+        return UUID(f"{wanted:06x}{held:06x}8{self.wait:x}{guid.hex[14:]}")
+
+    @classmethod
+    def published_in(cls, name: str) -> Demand | None:
+        """Return the demand in a waiter's name, or None if its GUID is random."""
+        match = _PUBLISHED.fullmatch(name.removeprefix("_c_").replace("-", ""))
+        if match is None:
+            return None
+        return cls(int(match["wanted"], 16), int(match["held"], 16), Wait(int(match["wait"])))
 
     @classmethod
     def of_name(cls, name: str) -> Demand:
-        match = _PUBLISHED.fullmatch(name.removeprefix("_c_").replace("-", ""))
-        if match is None:
-            return cls()
-        return cls(int(match["wanted"], 16), int(match["held"], 16), match["is_unbounded"] == "1")
+        """Return the demand with which a waiter counts in the check for a deadlock."""
+        demand = cls.published_in(name)
+        return cls() if demand is None or demand.wait is Wait.ATTEMPT else demand
 
 
 def spare_permits(waiters: Iterable[Demand], limit: int) -> float:
     """Return how many permits a caller can hold without blocking one of the ordered `waiters` ahead."""
     spare = math.inf
     for waiter in waiters:
-        if waiter.is_unbounded:
+        if waiter.wait is Wait.UNBOUNDED:
             if waiter.held > spare:
                 continue  # it is about to raise the error itself
             spare -= waiter.held  # it keeps them until those ahead of it are served
@@ -74,7 +96,7 @@ def spare_permits(waiters: Iterable[Demand], limit: int) -> float:
 
 
 class DemandQueue(WaitQueue):
-    """A semaphore's queue, for one call that wants several permits or is nested in the block of another."""
+    """A semaphore's queue, for one call."""
 
     def __init__(
         self,
@@ -82,25 +104,50 @@ class DemandQueue(WaitQueue):
         path: str,
         layout: Layout,
         request: LockRequest,
-        read_limit: Callable[[Watch], Awaitable[int]],
+        counter: PermitCounter,
+        wait_limit: WaitLimit,
         *,
-        is_bounded: bool,
         strict: bool,
         acl: Sequence[ACL] | None,
         enclosing_recipe: str,
     ) -> None:
-        """Create it in the task that will wait. `is_bounded` says whether the call has its own limit."""
+        """Create it in the task that will wait."""
         super().__init__(zk, path, layout, strict=strict, acl=acl, enclosing_recipe=enclosing_recipe)
         self._request = request
-        self._read_limit = read_limit
-        self._is_unbounded = bool(request.enclosing) and request.is_known_to_wait_forever(is_bounded)
+        self._counter = counter
+        self._is_attempt = not wait_limit.wait
+        self._has_timeout = wait_limit.wait and wait_limit.is_bounded
+        self._is_unbounded = bool(request.enclosing) and request.is_known_to_wait_forever(
+            wait_limit.is_bounded
+        )
         self._demand = Demand(request.permits)
+
+    @property
+    def may_be_read_only(self) -> bool:
+        """Whether our ACL admits a client that may not write to the znodes of the waiters."""
+        acl = self._acl or self._client.default_acl or ()
+        return any(not entry.perms & Perms.WRITE for entry in acl)
+
+    async def front(self, count: int) -> list[ContenderName]:
+        """Return at least the first `count` waiters, in any order. Raises `NoNode` if there is no queue."""
+        with expecting(self._client, NoNode):
+            names, _ = await select_children(
+                self._client, self._parent, selector=ChildSelector.FRONT, count=count
+            )
+        return await self._contenders_among(names)
+
+    def _current_demand(self) -> Demand:
+        if self._is_attempt:
+            return Demand(self._request.permits, wait=Wait.ATTEMPT)
+        held = _count_permits(self._bound_requests())
+        return Demand(
+            self._request.permits, held, Wait.UNBOUNDED if self._is_unbounded and held else Wait.ORDINARY
+        )
 
     async def _enqueue(
         self, guid: UUID, data: bytes, *, is_first_try: bool
     ) -> tuple[OwnZnode | None, list[str] | None]:
-        held = _count_permits(self._bound_requests())  # for each try, because they are lost with the session
-        self._demand = Demand(self._request.permits, held, self._is_unbounded and held > 0)
+        self._demand = self._current_demand()  # for each try, because held permits are lost with the session
         return await super()._enqueue(self._demand.in_guid(guid), data, is_first_try=is_first_try)
 
     def _withdraw(self, guid: UUID, own_znode: OwnZnode | None) -> None:
@@ -109,7 +156,7 @@ class DemandQueue(WaitQueue):
     async def _wait_for_front(
         self, own_znode: OwnZnode, names: list[str] | None, wait: bool, long_wait: LongWait | None
     ) -> OwnZnode | None:
-        if names == [own_znode.name] or not self._request.valid_enclosing:
+        if names == [own_znode.name] or self._is_attempt or not self._request.valid_enclosing:
             return await super()._wait_for_front(own_znode, names, wait, long_wait)
         async with background_task(partial(self._report_deadlock, own_znode.name)):
             return await super()._wait_for_front(own_znode, names, wait, long_wait)
@@ -118,8 +165,8 @@ class DemandQueue(WaitQueue):
         """Wait until our permits block a waiter ahead of `name`. Then raise RuntimeError or log a warning."""
         while True:
             with Retry(), self._client.watch() as watch:
-                limit = await self._read_limit(watch)
-                spare = spare_permits(await self._demands_ahead_of(name), limit)
+                limit = await self._counter.read_limit(watch)
+                spare = spare_permits(await self._demands_ahead_of(name), limit.value)
                 for blocking in (self._bound_requests(), self._request.valid_enclosing):
                     if _count_permits(blocking) > spare:
                         self._request.report_deadlock(blocking, self._is_unbounded, _ADVICE)

@@ -1,8 +1,8 @@
 """How an attempt (``wait=False`` or a timeout of 0) waits in a semaphore's queue.
 
-Every client passes through the queue to take a permit, so a queue that is not empty does not mean that the
+Every client joins the queue to take a permit, so a queue that is not empty does not mean that the
 permits are exhausted. An attempt that has seen enough free permits therefore joins the queue like any other
-contender, and overtakes nobody. It gives up in three cases:
+contender. If it cannot pass those ahead of it, it waits, and gives up in three cases:
 
 - The clients ahead of it have taken the free permits.
 - The head of the queue has not changed for `CONTENTION_SECONDS`. It waits for more permits, or it hangs.

@@ -99,6 +99,13 @@ async def semaphore(zk: Client, number: int, section: CriticalSection) -> None:
             await zk.exists("/")
 
 
+async def two_permits(zk: Client, number: int, section: CriticalSection) -> None:
+    """The second contender may pass the first, and the third may pass neither."""
+    async with Semaphore(zk, PATH, 2):
+        with section.entered("holder", {"holder": 1}):
+            await trio.sleep(SHORT_SECONDS)
+
+
 async def election(zk: Client, number: int, section: CriticalSection) -> None:
     async with Election(zk, PATH).lead():
         with section.entered("leader", {}):
@@ -157,6 +164,7 @@ CONTENDERS: Final[dict[str, Scenario | BarrierScenario]] = {
     "two readers": Scenario(two_readers, contenders=3),
     "nested readers": Scenario(nested_readers),
     "semaphore": Scenario(semaphore),
+    "two permits": Scenario(two_permits, contenders=3),
     "election": Scenario(election),
     "queue": Scenario(queue, put_items),
     "delayed queue": Scenario(queue, put_due_items),

@@ -13,7 +13,8 @@ from tests.robustness.simulation.seeds import PARTS
 ROOT: Final = Path(__file__).parents[3]
 OWN: Final = Path(__file__).with_name("mutants.txt")
 TIMETABLE: Final = ROOT / "tests/robustness/timetable_mutants.txt"
-LISTS: Final = (OWN, TIMETABLE)
+SEMAPHORE: Final = ROOT / "tests/robustness/semaphore_mutants.txt"
+LISTS: Final = (OWN, TIMETABLE, SEMAPHORE)
 
 
 class Mutant(NamedTuple):

@@ -1,6 +1,6 @@
 """Mutation tests: inject known bugs one at a time, and check that each is detected.
 
-A mutant is one text replacement in the sources. ``mutants.txt`` and ``timetable_mutants.txt`` list them, each
+A mutant is one text replacement in the sources. ``mutants.txt`` and the recipes' own lists name them, each
 with its *detector*: a seed of the simulator, a scenario of the model checker, or a test.
 
 A change to the code can shift the schedule of a seed, so that it no longer detects its mutant. The first

@@ -25,6 +25,7 @@ from coord.internal.retry import Retry, idempotent
 from coord.recipes import CURATOR, Kind
 from coord.recipes.base.contender_names import parse_contender
 from coord.recipes.base.grant import REVOKE
+from coord.recipes.semaphore.demand import Demand
 from coord.recipes.semaphore.layout import is_named_like_permit
 from coord.tools.command_io import Output
 from coord.tools.lock_search import read_lock_status, why_not_a_lock
@@ -175,6 +176,8 @@ def _certain_holders(status: LockStatus) -> list[ContenderStatus]:
     first_waiter = next((contender for contender in status.contenders if not contender.holds), None)
     is_curator_permit = newest.kind == Kind.PERMIT.value and newest.name.startswith(CURATOR.head)
     if not is_curator_permit or len(holders) == 1 or first_waiter is None:
+        return holders
+    if Demand.published_in(first_waiter.name) is not None:  # it is coord's, so another call has passed it
         return holders
     is_same_session = newest.stat.ephemeral_owner == first_waiter.stat.ephemeral_owner
     if is_same_session and newest.stat.czxid > first_waiter.stat.czxid:

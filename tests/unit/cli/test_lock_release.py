@@ -6,12 +6,14 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Any
+from uuid import uuid4
 
 import pytest
 import trio
 
 import coord
 from coord import Client
+from coord.recipes.semaphore.demand import Demand
 from coord.testing import EmbeddedServer, embedded_server
 from coord.tools.lock_listing import locks
 from coord.tools.lock_release import (
@@ -247,6 +249,21 @@ async def test_curators_holder_gets_the_exact_marker_of_its_revoker(clients: Cli
             await watch.wait()
         assert (await java.get(znode))[0] == b"__REVOKE__"
         await java.delete(znode)
+
+
+async def test_a_holder_that_has_passed_a_waiter_of_its_own_session_is_asked_to_release(
+    clients: Clients,
+) -> None:
+    zk = await clients.connect()
+    waiter = f"/x/locks/{CURATOR.prefix(Demand().in_guid(uuid4()))}"
+    await zk.create(waiter, ephemeral=True, sequential=True, make_parents=True)
+    semaphore = Semaphore(zk, "/x", 3, layout=CURATOR)
+    async with semaphore as first, semaphore as second, trio.open_nursery() as nursery:
+        nursery.start_soon(unlock, clients.zk, Recorder(), "/x")
+        with trio.fail_after(1):
+            await first.wait_revoked()
+            await second.wait_revoked()
+        nursery.cancel_scope.cancel()
 
 
 async def test_force_needs_a_session_if_there_are_several_holders(clients: Clients) -> None:

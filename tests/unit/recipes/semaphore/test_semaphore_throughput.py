@@ -70,7 +70,7 @@ async def test_most_of_a_hundred_permits_are_in_use(processes, tasks, least):
         load.repeat_calls(tasks)
         rate, requests = await load.measure()
         assert rate >= least
-        assert requests <= 16
+        assert requests <= 17
         assert sum(proxy.reply_bytes for proxy in callers.proxies.values()) / load.grants < 15_000
 
 

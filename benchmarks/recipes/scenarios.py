@@ -26,6 +26,8 @@ LONG_QUEUE: Final = 1000
 """From this length of a queue, a run takes so long that it needs no warm-up."""
 DEFAULT_SESSION_SECONDS: Final = 10.0
 """The default session timeout of both libraries."""
+CALL_SECONDS: Final = 0.2
+"""How long a semaphore's permit is held, as for a call of an outside service."""
 
 
 @dataclass(frozen=True)
@@ -77,6 +79,8 @@ class Sizes:
     permits: int
     each: int
     """The number of times that each caller acquires a permit."""
+    many_permits: int
+    """The limit of the semaphore whose permits are held for `CALL_SECONDS`. It has twice as many callers."""
     waiting_sessions: int
     """The number of waiters in the scenarios in which each has its own session."""
     local: bool = False
@@ -97,11 +101,12 @@ FULL: Final = Sizes(
     10,
     3,
     20,
+    200,
     1000,
     local=True,
 )
-QUICK: Final = Sizes(100, (2, 20), 40, 200, (100,), 40, 10, 100, 100, 10, 10, 3, 5, 30)
-TINY: Final = Sizes(10, (2, 20), 10, 30, (10,), 5, 3, 10, 10, 2, 4, 2, 2, 3, local=True)
+QUICK: Final = Sizes(100, (2, 20), 40, 200, (100,), 40, 10, 100, 100, 10, 10, 3, 5, 20, 30)
+TINY: Final = Sizes(10, (2, 20), 10, 30, (10,), 5, 3, 10, 10, 2, 4, 2, 2, 2, 3, local=True)
 
 
 def scenarios(sizes: Sizes) -> list[Scenario]:
@@ -117,7 +122,8 @@ def scenarios(sizes: Sizes) -> list[Scenario]:
         _holder_killed(),
         *(_local_locks(sizes) if sizes.local else ()),
         _elect(sizes),
-        _permits(sizes),
+        _permits(sizes.callers, sizes.permits, sizes.each, 0),
+        _permits(2 * sizes.many_permits, sizes.many_permits, sizes.each // 8 + 1, CALL_SECONDS),
         _pass_barrier(sizes),
         _put(sizes),
         *(_take_with_backlog(sizes, backlog) for backlog in sizes.backlogs),
@@ -243,14 +249,15 @@ def _elect(sizes: Sizes) -> Scenario:
     )
 
 
-def _permits(sizes: Sizes) -> Scenario:
-    callers, limit, each = sizes.callers, sizes.permits, sizes.each
+def _permits(callers: int, limit: int, each: int, seconds: float) -> Scenario:
     return Scenario(
-        f"semaphore, {callers} callers, {limit} permits",
+        f"semaphore, {limit} permits, {seconds:g} s each"
+        if seconds
+        else f"semaphore, {callers} callers, {limit} permits",
         min(callers, SESSIONS),
         _rate("acquire + release /s"),
-        partial(with_coord.permits, callers=callers, limit=limit, each=each),
-        partial(with_kazoo.permits, callers=callers, limit=limit, each=each),
+        partial(with_coord.permits, callers=callers, limit=limit, each=each, seconds=seconds),
+        partial(with_kazoo.permits, callers=callers, limit=limit, each=each, seconds=seconds),
     )
 
 

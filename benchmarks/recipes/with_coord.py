@@ -225,8 +225,8 @@ async def take(pool: Sessions, *, consumers: int, each: int, backlog: int = 0) -
     return sample
 
 
-async def permits(pool: Sessions, *, callers: int, limit: int, each: int) -> Sample:
-    """Each caller acquires and releases a permit `each` times. There are fewer permits than callers."""
+async def permits(pool: Sessions, *, callers: int, limit: int, each: int, seconds: float) -> Sample:
+    """Each caller holds a permit `each` times, for `seconds`. There are fewer permits than callers."""
     path = _unique_path("semaphore")
     async with Semaphore(pool.client_for(0), path, limit):
         pass
@@ -235,7 +235,8 @@ async def permits(pool: Sessions, *, callers: int, limit: int, each: int) -> Sam
         semaphore = Semaphore(pool.client_for(number), path, limit)
         for _ in range(each):
             async with semaphore:
-                pass
+                if seconds:
+                    await trio.sleep(seconds)
 
     return await _run_concurrently(
         pool, [partial(call, number) for number in range(callers)], operations=callers * each

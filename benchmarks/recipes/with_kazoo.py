@@ -207,8 +207,8 @@ def take(pool: Sessions, *, consumers: int, each: int, backlog: int = 0) -> Samp
     return sample
 
 
-def permits(pool: Sessions, *, callers: int, limit: int, each: int) -> Sample:
-    """Each caller acquires and releases a permit `each` times. There are fewer permits than callers."""
+def permits(pool: Sessions, *, callers: int, limit: int, each: int, seconds: float) -> Sample:
+    """Each caller holds a permit `each` times, for `seconds`. There are fewer permits than callers."""
     path = _unique_path("semaphore")
     with pool.client_for(0).Semaphore(path, max_leases=limit):
         pass
@@ -217,7 +217,8 @@ def permits(pool: Sessions, *, callers: int, limit: int, each: int) -> Sample:
         semaphore = pool.client_for(number).Semaphore(path, max_leases=limit)
         for _ in range(each):
             with semaphore:
-                pass
+                if seconds:
+                    sleep(seconds)
 
     return _run_concurrently(
         pool, [partial(call, number) for number in range(callers)], operations=callers * each

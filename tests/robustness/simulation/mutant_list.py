@@ -14,7 +14,8 @@ ROOT: Final = Path(__file__).parents[3]
 OWN: Final = Path(__file__).with_name("mutants.txt")
 TIMETABLE: Final = ROOT / "tests/robustness/timetable_mutants.txt"
 SEMAPHORE: Final = ROOT / "tests/robustness/semaphore_mutants.txt"
-LISTS: Final = (OWN, TIMETABLE, SEMAPHORE)
+RATE_LIMITERS: Final = ROOT / "tests/robustness/rate_limiter_mutants.txt"
+LISTS: Final = (OWN, TIMETABLE, SEMAPHORE, RATE_LIMITERS)
 
 
 class Mutant(NamedTuple):

@@ -64,7 +64,8 @@ def run_tests(*tests: str) -> list[str]:
                 self.append(report)
 
     failures = Failures()
-    status = pytest.main(["-xq", "--tb=line", "-m", "", "-p", "no:cacheprovider", *tests], [failures])
+    options = ["-xq", "--tb=line", "-m", "", "-p", "no:cacheprovider", "--hypothesis-profile=unshrunk"]
+    status = pytest.main([*options, *tests], [failures])
     if failures:
         return [failures[0].nodeid, "it fails"]
     if status != pytest.ExitCode.OK:

@@ -33,6 +33,10 @@ from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.semaphore.permit_counter import PermitCounter
 from coord.wire.records import ChildSelector
 
+FRONT_MAX: Final = 200
+"""Only this many waiters at the front may pass or be woken. Each of them lists those ahead of it, so the work
+of a burst of callers would otherwise grow with the square of their number."""
+
 _COUNT_MAX: Final = 0xFFFFFF
 _PUBLISHED: Final = re.compile(
     r"(?P<wanted>[0-9a-f]{6})(?P<held>[0-9a-f]{6})8(?P<wait>[012])[0-9a-f]{18}(?:__lock__|lock)[0-9]+"
@@ -129,12 +133,13 @@ class DemandQueue(WaitQueue):
         return any(not entry.perms & Perms.WRITE for entry in acl)
 
     async def front(self, count: int) -> list[ContenderName]:
-        """Return at least the first `count` waiters, in any order. Raises `NoNode` if there is no queue."""
+        """Return at least the first `count` waiters, in any order. Return none if the server has sent a long
+        queue whole, as it would for each waiter that passes. Raises `NoNode` if there is no queue."""
         with expecting(self._client, NoNode):
             names, _ = await select_children(
                 self._client, self._parent, selector=ChildSelector.FRONT, count=count
             )
-        return await self._contenders_among(names)
+        return [] if len(names) > 2 * FRONT_MAX else await self._contenders_among(names)
 
     def _current_demand(self) -> Demand:
         if self._is_attempt:

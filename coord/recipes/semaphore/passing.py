@@ -15,7 +15,7 @@ from coord.limits import SEQUENCE_MAX
 from coord.recipes.base.contender_names import ContenderName, ahead_of, named, serial_distance
 from coord.recipes.base.own_znode import OwnZnode
 from coord.recipes.base.timeouts import LongWait
-from coord.recipes.semaphore.demand import Demand, DemandQueue
+from coord.recipes.semaphore.demand import FRONT_MAX, Demand, DemandQueue
 from coord.recipes.semaphore.permit_counter import Limit
 from coord.recipes.semaphore.waking import start_waking_among
 
@@ -69,6 +69,8 @@ class PassingQueue(DemandQueue):
             return None
         if not is_woken:
             free = await counter.estimate_free(self._request.permits)
+            if free > self._request.permits and await self._may_be_far_behind(mine, head):
+                return None
             # In a backlog of calls with timeouts, each head may leave before it has counted the permits.
             return await self._count(mine, head, free, should_wake=is_new and self._has_timeout)
         # The head has just seen room for us, so an estimate would only cost time.
@@ -77,6 +79,13 @@ class PassingQueue(DemandQueue):
             return limit
         current = (await counter.read_limit()).value
         return await self._count(mine, head, current) if current > remembered else None
+
+    async def _may_be_far_behind(self, mine: ContenderName, head: ContenderName) -> bool:
+        """The numbers alone do not show our position, because contenders between them may have left."""
+        if serial_distance(head.sequence, mine.sequence) < FRONT_MAX:
+            return False
+        stat = await self._client.exists(self._parent)
+        return stat is None or stat.num_children > FRONT_MAX
 
     async def _count(
         self, mine: ContenderName, head: ContenderName, free: int, *, should_wake: bool = False
@@ -87,9 +96,10 @@ class PassingQueue(DemandQueue):
         if free <= permits:
             return None
         last_position = serial_distance(head.sequence, mine.sequence)
-        front = await self.front(min(free, last_position + 1))
-        wanted = wanted_ahead(mine, front)
-        if wanted is None or wanted + permits > free:  # this also refuses a list that was cut off
+        count = min(free, last_position + 1, FRONT_MAX)
+        front = await self.front(count)
+        wanted = wanted_ahead(mine, front, count)
+        if wanted is None or wanted + permits > free:
             if should_wake:
                 start_waking_among(self._client, self, front, spare=free)
             return None
@@ -97,12 +107,14 @@ class PassingQueue(DemandQueue):
         return limit if len(names) + wanted + permits <= limit.value else None
 
 
-def wanted_ahead(mine: ContenderName, front: list[ContenderName]) -> int | None:
-    """Return how many permits the contenders ahead of `mine` want, or None if `front` does not show that."""
-    if named(mine.name, front) is None:
+def wanted_ahead(mine: ContenderName, front: list[ContenderName], count: int) -> int | None:
+    """Return how many permits the contenders ahead of `mine` want, or None if `front` does not show that.
+    The server may have cut off each series of `front` after `count` names."""
+    ahead = ahead_of(mine, front)
+    if named(mine.name, front) is None or len(ahead) >= count:
         return None
     wanted = 0
-    for other in ahead_of(mine, front):
+    for other in ahead:
         if (demand := Demand.published_in(other.name)) is None:
             return None
         wanted += demand.wanted

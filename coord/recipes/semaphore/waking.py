@@ -16,7 +16,7 @@ from coord.client.compound_operations import get_many
 from coord.client.observer import expecting
 from coord.internal.tasks import gather
 from coord.recipes.base.contender_names import ContenderName, in_order
-from coord.recipes.semaphore.demand import Demand, DemandQueue
+from coord.recipes.semaphore.demand import FRONT_MAX, Demand, DemandQueue
 
 
 def start_waking(zk: Client, queue: DemandQueue, head: str, *, spare: int) -> None:
@@ -33,13 +33,13 @@ def start_waking_among(zk: Client, queue: DemandQueue, front: list[ContenderName
 
 async def _wake_behind(zk: Client, queue: DemandQueue, head: str, spare: int) -> None:
     with suppress(CoordError):
-        front = await queue.front(spare + 1)
+        front = await queue.front(min(spare + 1, FRONT_MAX))
         await _wake(zk, queue, [waiter for waiter in front if waiter.name != head], spare)
 
 
 async def _wake(zk: Client, queue: DemandQueue, front: list[ContenderName], spare: int) -> None:
     with suppress(CoordError):
-        waiters = _fitting([waiter.name for waiter in in_order(front)], spare)
+        waiters = _fitting([waiter.name for waiter in in_order(front)[: FRONT_MAX - 1]], spare)
         paths = [f"{queue.path}/{name}" for name in waiters[:-1]]
         nodes = zip(paths, await get_many(zk, paths), strict=True)
         writes = [(path, node.data) for path, node in nodes if node is not None and node.stat.version == 0]

@@ -12,7 +12,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from coord import ACL, OPEN_ACL, Perms
-from coord.recipes.semaphore.demand import Demand
+from coord.recipes.semaphore.demand import FRONT_MAX, Demand
 from coord.wire.records import Op
 from recipes import CURATOR, KAZOO, Kind, LayoutConflict
 from tests.support.ensemble.lag import lagging_for
@@ -77,6 +77,24 @@ async def test_every_contender_of_a_long_queue_counts(ahead, passes):
         for _ in range(ahead):
             await join_queue(callers.zk, KAZOO, wanting(1))
         assert (await callers.call(stored(callers.zk))).is_granted == passes
+
+
+@pytest.mark.parametrize(("ahead", "passes"), [(FRONT_MAX - 1, True), (FRONT_MAX, False)])
+async def test_only_the_front_of_a_long_queue_is_listed_and_passes(ahead, passes):
+    async with open_callers(10 * FRONT_MAX) as callers:
+        for _ in range(ahead):
+            await join_queue(callers.zk, KAZOO, wanting(1))
+        zk = await callers.connect()
+        assert (await callers.call(stored(zk))).is_granted == passes
+        assert (callers.proxies[zk].reply_bytes > 40 * FRONT_MAX) == passes
+
+
+async def test_a_caller_passes_a_dead_head_after_many_others():
+    async with open_callers(10) as callers:
+        await join_queue(callers.zk, KAZOO, wanting(1))
+        for _ in range(FRONT_MAX):
+            await callers.zk.delete(await join_queue(callers.zk, KAZOO, wanting(1)))
+        assert (await callers.call(stored(callers.zk))).is_granted
 
 
 async def test_the_highest_limit_allows_passing():
@@ -271,6 +289,24 @@ async def test_the_head_wakes_only_the_waiters_that_fit_and_keeps_their_data(lay
         assert [event.is_set() for event in stalled] == [True, True, True, False, False, False]
         assert [proxy.events for proxy in others] == [2, 2, 1, 0, 0, 0]  # Each also watches its own znode.
         assert [waiter.data for waiter in await semaphore.contenders()] == [w.data for w in queue[1:]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_selector", [True, False])
+async def test_the_head_wakes_only_the_front_of_a_long_queue_and_only_if_the_server_selects_it(has_selector):
+    """A server sends all children, like one without the selector, if they belong to too many series."""
+    async with open_callers(10 * FRONT_MAX) as callers:
+        holder = await callers.call(stored(callers.zk), 1)
+        blocker = await join_queue(callers.zk, KAZOO, uuid4())
+        (head,) = await backlog(callers, [1])
+        for _ in range(2 * FRONT_MAX):
+            await join_queue(callers.zk, KAZOO, wanting(1))
+        for number in range(0 if has_selector else 2 * FRONT_MAX):
+            await callers.zk.create(f"{QUEUE[KAZOO]}/{uuid4().hex}-x{number}x-9999999999")
+        await callers.zk.delete(blocker)
+        await wait_all_tasks_blocked()
+        assert granted([holder, head]) == [True, True]
+        assert callers.requests().count(Op.SET_DATA) == (FRONT_MAX - 2 if has_selector else 0)
 
 
 async def test_a_new_caller_with_a_timeout_wakes_the_waiters_that_no_head_has_woken():

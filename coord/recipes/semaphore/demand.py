@@ -19,6 +19,7 @@ from enum import IntEnum
 from functools import partial
 from typing import Final, NamedTuple
 from uuid import UUID
+from weakref import WeakSet
 
 from coord import ACL, Client, NoNode, Perms
 from coord.client.compound_operations import select_children
@@ -37,6 +38,8 @@ FRONT_MAX: Final = 200
 """Only this many waiters at the front may pass or be woken. Each of them lists those ahead of it, so the work
 of a burst of callers would otherwise grow with the square of their number."""
 
+_WHOLE_QUEUE_MAX: Final = 2 * FRONT_MAX
+_clients_without_selector: Final = WeakSet[Client]()  # their server has sent a longer queue whole
 _COUNT_MAX: Final = 0xFFFFFF
 _PUBLISHED: Final = re.compile(
     r"(?P<wanted>[0-9a-f]{6})(?P<held>[0-9a-f]{6})8(?P<wait>[012])[0-9a-f]{18}(?:__lock__|lock)[0-9]+"
@@ -133,13 +136,23 @@ class DemandQueue(WaitQueue):
         return any(not entry.perms & Perms.WRITE for entry in acl)
 
     async def front(self, count: int) -> list[ContenderName]:
-        """Return at least the first `count` waiters, in any order. Return none if the server has sent a long
-        queue whole, as it would for each waiter that passes. Raises `NoNode` if there is no queue."""
-        with expecting(self._client, NoNode):
-            names, _ = await select_children(
-                self._client, self._parent, selector=ChildSelector.FRONT, count=count
-            )
-        return [] if len(names) > 2 * FRONT_MAX else await self._contenders_among(names)
+        """Return at least the first `count` waiters, in any order. Return none if the queue is long, and the
+        server would send all of it for each permit. Raises `NoNode` if there is no queue."""
+        zk = self._client
+        if zk in _clients_without_selector and await self._is_longer_than(_WHOLE_QUEUE_MAX):
+            return []
+        with expecting(zk, NoNode):
+            names, stat = await select_children(zk, self._parent, selector=ChildSelector.FRONT, count=count)
+        if len(names) > _WHOLE_QUEUE_MAX:
+            _clients_without_selector.add(zk)
+            return []
+        if len(names) < stat.num_children:
+            _clients_without_selector.discard(zk)
+        return await self._contenders_among(names)
+
+    async def _is_longer_than(self, waiters: int) -> bool:
+        stat = await self._client.exists(self._parent)
+        return stat is not None and stat.num_children > waiters
 
     def _current_demand(self) -> Demand:
         if self._is_attempt:

@@ -82,10 +82,8 @@ class PassingQueue(DemandQueue):
 
     async def _may_be_far_behind(self, mine: ContenderName, head: ContenderName) -> bool:
         """The numbers alone do not show our position, because contenders between them may have left."""
-        if serial_distance(head.sequence, mine.sequence) < FRONT_MAX:
-            return False
-        stat = await self._client.exists(self._parent)
-        return stat is None or stat.num_children > FRONT_MAX
+        is_number_far = serial_distance(head.sequence, mine.sequence) >= FRONT_MAX
+        return is_number_far and await self._is_longer_than(FRONT_MAX)
 
     async def _count(
         self, mine: ContenderName, head: ContenderName, free: int, *, should_wake: bool = False

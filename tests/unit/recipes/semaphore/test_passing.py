@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import sys
 from functools import partial
+from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
@@ -307,6 +308,22 @@ async def test_the_head_wakes_only_the_front_of_a_long_queue_and_only_if_the_ser
         await wait_all_tasks_blocked()
         assert granted([holder, head]) == [True, True]
         assert callers.requests().count(Op.SET_DATA) == (FRONT_MAX - 2 if has_selector else 0)
+
+
+@pytest.mark.slow
+async def test_a_client_does_not_keep_listing_a_long_queue_that_the_server_sends_whole(monkeypatch):
+    """The client sends a selector that this server does not know, as 0.15.0 does not know `FRONT`."""
+    monkeypatch.setattr("coord.recipes.semaphore.demand.ChildSelector", SimpleNamespace(FRONT=99))
+    async with open_callers(10) as callers:
+        zk = await callers.connect()
+        holder = await callers.call(stored(zk), 10)
+        calls = [await callers.call(stored(zk)) for _ in range(10)]
+        for _ in range(3 * FRONT_MAX):
+            await join_queue(callers.zk, KAZOO, wanting(1))
+        callers.reset_counts()
+        await holder.release()
+        assert all(granted(calls))
+        assert 1 <= callers.proxies[zk].reply_bytes / (50 * 3 * FRONT_MAX) < 3
 
 
 async def test_a_new_caller_with_a_timeout_wakes_the_waiters_that_no_head_has_woken():

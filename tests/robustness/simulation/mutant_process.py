@@ -59,12 +59,19 @@ def run_tests(*tests: str) -> list[str]:
     class Failures(list[pytest.TestReport]):
         __hash__ = object.__hash__
 
+        def pytest_sessionstart(self) -> None:
+            """Any failing example detects the mutant, and shrinking it can take minutes."""
+            from hypothesis import Phase, settings  # pytest must import its plugin first
+
+            settings.register_profile("unshrunk", settings(), phases=[Phase.explicit, Phase.generate])
+            settings.load_profile("unshrunk")
+
         def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
             if report.failed:
                 self.append(report)
 
     failures = Failures()
-    options = ["-xq", "--tb=line", "-m", "", "-p", "no:cacheprovider", "--hypothesis-profile=unshrunk"]
+    options = ["-xq", "--tb=line", "-m", "", "-p", "no:cacheprovider"]
     status = pytest.main([*options, *tests], [failures])
     if failures:
         return [failures[0].nodeid, "it fails"]

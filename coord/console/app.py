@@ -32,16 +32,14 @@ from coord.console.arguments import read_json_body
 from coord.console.clients import ClientPool, Credentials, Logins
 from coord.console.cluster_search import ClusterSearch
 from coord.console.endpoints import Console, ReadHandler, json_endpoint
+from coord.console.job_views import find_timetables, read_timetable, send_job_command
 from coord.console.live import LiveUpdates
 from coord.console.members import MemberMonitor
 from coord.console.recipe_views import (
     find_locks,
-    find_timetables,
     read_cluster,
     read_lock,
-    read_timetable,
     release_lock,
-    send_job_command,
 )
 from coord.console.search import search
 from coord.console.security import SecurityMiddleware

@@ -21,7 +21,7 @@ from coord import BadArguments, Client
 from coord.__main__ import main
 from coord.cli.timetables import options
 from coord.cli.timetables import options as zones
-from coord.console.recipe_views import read_timetable, send_job_command
+from coord.console.job_views import read_timetable, send_job_command
 from coord.recipes.timetables.layout import CLAIM, STATE, Command, JobState
 from recipes import Run, RunRecord, Timetable
 from tests.integration.cli.results import Refused

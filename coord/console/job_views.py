@@ -1,0 +1,59 @@
+"""The API handlers behind the web console's "Jobs" view. They follow the conventions of `recipe_views`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import Any
+
+from coord import Client
+from coord.console.arguments import get_str, invalid_argument
+from coord.console.streaming import Emit
+from coord.tools.hidden_paths import paths_json
+from coord.tools.job_listing import JOB_COMMANDS, JobLine, control_job
+from coord.tools.scheduled_jobs import (
+    JOB_CHILDREN,
+    SAMPLE_SIZE,
+    JobReader,
+    jobs_below,
+    parents_of_jobs,
+    paths_of_coord_once,
+)
+from coord.tools.subtrees.search_walk import SearchWalk
+
+
+async def find_timetables(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
+    """Emit ``{"path": …, "seen": count}`` for each parent of scheduled jobs, then ``{"end": "all"}``."""
+    walk = SearchWalk(zk, get_str(query, "below", "/"))
+    reader = JobReader(zk)
+    checked = set[str]()
+    while not walk.is_done:
+        listed = await walk.next_batch()
+        parents = [path.rpartition("/")[0] or "/" for path, names in listed if JOB_CHILDREN & {*names}]
+        sample = [f"{path.rstrip('/')}/{name}" for path, names in listed for name in names[:SAMPLE_SIZE]]
+        for parent in [*parents, *await parents_of_jobs(reader, sample)]:
+            if parent not in checked and await jobs_below(reader, parent):
+                await emit({"path": parent, "seen": walk.seen})
+            checked.add(parent)
+        await emit({"seen": walk.seen})
+    await emit({"seen": walk.seen, "end": "all", **paths_json("hidden", [*walk.hidden, *reader.hidden])})
+
+
+async def read_timetable(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the jobs below one znode."""
+    path = get_str(query, "path")
+    now_ms = round(time.time() * 1000)
+    reader = JobReader(zk)
+    jobs = await jobs_below(reader, path)
+    once_paths = await paths_of_coord_once(reader, jobs)
+    rows = [{**JobLine(job, now_ms).json(), "is_coord_once": job.path in once_paths} for job in jobs]
+    return {"jobs": rows, **paths_json("hidden", reader.hidden)}
+
+
+async def send_job_command(zk: Client, fields: dict[str, Any]) -> dict[str, Any]:
+    """Send a command to a job, like the option of ``coord jobs`` with the same name."""
+    name = get_str(fields, "order")  # the command's name
+    if name not in JOB_COMMANDS:
+        raise invalid_argument("order", f"one of {', '.join(JOB_COMMANDS)}", name)
+    await control_job(zk, get_str(fields, "path"), name)
+    return {}

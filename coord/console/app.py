@@ -32,7 +32,7 @@ from coord.console.arguments import read_json_body
 from coord.console.clients import ClientPool, Credentials, Logins
 from coord.console.cluster_search import ClusterSearch
 from coord.console.endpoints import Console, ReadHandler, json_endpoint
-from coord.console.job_views import find_timetables, read_timetable, send_job_command
+from coord.console.job_views import find_timetables, read_runs, read_timetable, send_job_command
 from coord.console.live import LiveUpdates
 from coord.console.members import MemberMonitor
 from coord.console.recipe_views import (
@@ -182,6 +182,7 @@ def _read_routes(console: Console) -> list[Route]:
         read_route("/api/lock", read_lock),
         Route("/api/timetables", console.stream_endpoint(find_timetables)),
         read_route("/api/timetable", read_timetable),
+        read_route("/api/runs", read_runs),
         read_route("/api/clusters", ClusterSearch().find),
         read_route("/api/cluster", read_cluster),
     ]

@@ -6,18 +6,18 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from coord import Client
+from coord import Client, NoNode
 from coord.console.arguments import get_str, invalid_argument
+from coord.console.errors import ApiError
 from coord.console.streaming import Emit
 from coord.tools.hidden_paths import paths_json
-from coord.tools.job_listing import JOB_COMMANDS, JobLine, control_job
+from coord.tools.job_listing import JOB_COMMANDS, JobLine, control_job, run_id, runs_at, skip_shown_run
 from coord.tools.scheduled_jobs import (
     JOB_CHILDREN,
     SAMPLE_SIZE,
     JobReader,
     jobs_below,
     parents_of_jobs,
-    paths_of_coord_once,
 )
 from coord.tools.subtrees.search_walk import SearchWalk
 
@@ -45,15 +45,41 @@ async def read_timetable(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]
     now_ms = round(time.time() * 1000)
     reader = JobReader(zk)
     jobs = await jobs_below(reader, path)
-    once_paths = await paths_of_coord_once(reader, jobs)
-    rows = [{**JobLine(job, now_ms).json(), "is_coord_once": job.path in once_paths} for job in jobs]
-    return {"jobs": rows, **paths_json("hidden", reader.hidden)}
+    return {"jobs": [_row(JobLine(job, now_ms)) for job in jobs], **paths_json("hidden", reader.hidden)}
+
+
+def _row(line: JobLine) -> dict[str, Any]:
+    """Return the job's JSON with the `words` of its line, so that the page says what ``coord jobs`` says."""
+    run = line.job.status.run
+    words = {"schedule": line.schedule, "next": line.next_run, "run": line.current_run, "last": line.last_run}
+    return {
+        **line.json(),
+        "words": words,
+        "is_coord_once": line.job.is_coord_once,
+        "run_id": run and run_id(run),
+    }
+
+
+async def read_runs(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the runs of one job, in the words of ``coord jobs PATH``."""
+    path = get_str(query, "path")
+    reader = JobReader(zk)
+    lines = await runs_at(reader, path)
+    if lines is None and not reader.hidden:
+        raise NoNode("there is no job at this path", path=path, operation="jobs")
+    runs = [{"time": line.scheduled_time, "description": line.description} for line in lines or ()]
+    return {"runs": runs, **paths_json("hidden", reader.hidden)}
 
 
 async def send_job_command(zk: Client, fields: dict[str, Any]) -> dict[str, Any]:
-    """Send a command to a job, like the option of ``coord jobs`` with the same name."""
+    """Send a command to a job, like the option of ``coord jobs`` with the same name. A skip applies only to
+    the run with the given `run_id`."""
     name = get_str(fields, "order")  # the command's name
     if name not in JOB_COMMANDS:
         raise invalid_argument("order", f"one of {', '.join(JOB_COMMANDS)}", name)
-    await control_job(zk, get_str(fields, "path"), name)
+    path = get_str(fields, "path")
+    if name != "skip":
+        await control_job(zk, path, name)
+    elif not await skip_shown_run(zk, path, get_str(fields, "run_id")):
+        raise ApiError(409, "run_finished", "this run has already finished, so nothing was skipped")
     return {}

@@ -6,20 +6,23 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from coord import Client, NoAuth, NoNode
 from coord.internal.formatting import local_time
 from coord.internal.logs import one_line
+from coord.internal.run_outcomes import FAILED, RUNNING, SKIPPED, WAITING
 from coord.recipes import RunRecord, Timetable
 from coord.recipes.timetables.layout import STATE
+from coord.recipes.timetables.timetable import skip_run_if
 from coord.tools.apscheduler_removal import remove_apscheduler_job
 from coord.tools.command_io import Output
 from coord.tools.hidden_paths import hidden_warning, topmost
 from coord.tools.results import Note
 from coord.tools.scheduled_jobs import (
+    ABANDONED,
     APSCHEDULER,
     TIMETABLE,
     JobReader,
@@ -28,6 +31,7 @@ from coord.tools.scheduled_jobs import (
     job_at,
     jobs_below,
     runs_of,
+    timetable_jobs,
 )
 from coord.wire.paths import parent_of
 
@@ -37,6 +41,9 @@ LATE_MS = 60_000
 """A job that is overdue by more than this is reported as not served by any worker."""
 JOB_COMMANDS = ("start", "pause", "resume", "skip", "remove")
 """The methods of `Timetable` that `control_job` may call."""
+
+Phrase = tuple[str | int, ...]
+"""Words and Unix times in milliseconds. The console shows the times in the browser's time zone."""
 
 
 async def jobs(zk: Client, out: Output, path: str) -> int:
@@ -48,7 +55,7 @@ async def jobs(zk: Client, out: Output, path: str) -> int:
         raise NoAuth(path=path, operation="jobs")
     now_ms = round(time.time() * 1000)
     has_timetable = any(job.kind == TIMETABLE for job in stored)
-    runs = None if has_timetable else await _runs_at(reader, path)
+    runs = None if has_timetable else await runs_at(reader, path)
     lines: Sequence[JobLine | RunLine] = runs or [JobLine(job, now_ms) for job in stored]
     for line in lines:
         out(line)
@@ -66,7 +73,7 @@ async def jobs(zk: Client, out: Output, path: str) -> int:
     return 0 if lines else NO_JOBS
 
 
-async def _runs_at(reader: JobReader, path: str) -> list[RunLine] | None:
+async def runs_at(reader: JobReader, path: str) -> list[RunLine] | None:
     """Return the runs of the job at `path`, or None if there is no job."""
     parent, _, name = path.rstrip("/").rpartition("/")
     try:
@@ -74,7 +81,10 @@ async def _runs_at(reader: JobReader, path: str) -> list[RunLine] | None:
     except NoNode:
         job = await job_at(reader, path)
         return None if job is None else [RunLine(run) for run in await runs_of(reader, job)]
-    return [RunLine(StoredRun(run)) for run in history]
+    # A timetable records an abandoned run only when a worker repeats it.
+    stored = await timetable_jobs(reader, [f"{parent}/{name}"]) if name else []
+    abandoned = [run for job in stored for run in job.runs if run.record.outcome == ABANDONED]
+    return [RunLine(run) for run in [*abandoned, *map(StoredRun, history)]]
 
 
 async def control_job(zk: Client, path: str, command: str) -> None:
@@ -93,44 +103,104 @@ async def control_job(zk: Client, path: str, command: str) -> None:
         raise NoNode(f"{explanation}; control it in its program", path=path, operation=command) from None
 
 
+def run_id(run: RunRecord) -> str:
+    """Return what identifies a timetable's run in all of its attempts, which have consecutive numbers."""
+    return f"{run.due_s}/{run.number - run.attempt}"
+
+
+async def skip_shown_run(zk: Client, path: str, shown_id: str) -> bool:
+    """Skip the run with this `run_id`. Returns False, and skips nothing, if that run has ended."""
+    parent, _, name = path.rstrip("/").rpartition("/")
+    return await skip_run_if(Timetable(zk, parent or "/"), name, lambda run: run_id(run) == shown_id)
+
+
 @dataclass(frozen=True)
 class JobLine:
     job: StoredJob
     now_ms: int
 
-    def text(self) -> str:
-        if self.job.kind != TIMETABLE:
-            return one_line(self._text_with_kind())
-        job = self.job.status
-        parts = [job.name, "; ".join(map(_readable_schedule, job.schedules)), self._next()]
-        if job.run is not None:
-            parts.append(_describe_run(job.run))
-        if job.last is not None:
-            parts.append(f"last: {_describe_run(job.last)}")
-        return one_line("  ".join(parts))
+    @property
+    def state(self) -> str:
+        """The first that applies of "abandoned", "not served", "paused", "failed", "running" and "idle"."""
+        status = self.job.status
+        if self._outcome == ABANDONED:
+            return "abandoned"
+        if self._is_overdue and self._outcome != RUNNING:
+            return "not served"
+        if status.paused_by:
+            return "paused"
+        if self._outcome == RUNNING:
+            return "running"
+        has_failed = self._outcome == WAITING or (status.last is not None and status.last.outcome == FAILED)
+        return "failed" if has_failed else "idle"
 
-    def _text_with_kind(self) -> str:
-        """Only a timetable stores when a job is due next, so this line shows the time of the last run."""
-        kind, path, job, runs = self.job
-        name = job.name if path.endswith(f"/{job.name}") and "/" not in job.name else f"{job.name} ({path})"
-        parts = [name, " ".join([kind, *job.schedules])]
-        if job.run is not None:
-            parts.append(_describe_run(job.run))
-        if (last := next((run for run in runs if run.record is job.last), None)) is not None:
-            parts.append(f"last: {_scheduled_time(last.record)} {_describe_run(*last)}")
-        elif job.run is None:
+    @property
+    def summary(self) -> str:
+        """The line of text without the job's name."""
+        is_timetable = self.job.kind == TIMETABLE
+        parts = [
+            self.schedule if is_timetable else f"{self.job.kind} {self.schedule}".rstrip(),
+            _as_text(self.next_run),
+            _as_text(self.current_run),
+        ]
+        if self.job.last is not None:
+            parts.append(f"last: {_as_text(self.last_run)}")
+        elif not is_timetable and self.job.current is None:
             parts.append("no runs yet")
-        return "  ".join(parts)
+        return one_line("  ".join(filter(None, parts)))
 
-    def _next(self) -> str:
-        job = self.job.status
-        if job.paused_by:
-            return f"paused by {job.paused_by}"
-        if job.next_due is None:
-            return "next: unknown"
-        due_ms = round(job.next_due.timestamp() * 1000)
-        overdue = due_ms < self.now_ms - LATE_MS
-        return f"{'not served since' if overdue else 'next:'} {local_time(due_ms)}"
+    def text(self) -> str:
+        name = self.job.status.name
+        is_in_path = self.job.path.endswith(f"/{name}") and "/" not in name
+        title = name if is_in_path else f"{name} ({self.job.path})"
+        return f"{one_line(title)}  {self.summary}"
+
+    @property
+    def schedule(self) -> str:
+        return "; ".join(map(_readable_schedule, self.job.status.schedules))
+
+    @property
+    def next_run(self) -> Phrase:
+        """When the job is due next, or why it is not. Only a timetable stores that."""
+        if self.job.kind != TIMETABLE:
+            return ()
+        if paused_by := self.job.status.paused_by:
+            return (f"paused by {paused_by}",)
+        if self._due_ms is None:
+            return ("next: unknown",)
+        if not self._is_overdue:
+            return ("next:", self._due_ms)
+        if self._outcome == RUNNING:
+            return ("next: after the current run",)
+        return ("not served since", self._due_ms)
+
+    @property
+    def current_run(self) -> Phrase:
+        current = self.job.current
+        return () if current is None else (_describe_run(current),)
+
+    @property
+    def last_run(self) -> Phrase:
+        """The last run that has ended. It has its time if the line cannot show that of the next run."""
+        last = self.job.last
+        if last is None:
+            return ()
+        time = () if self.job.kind == TIMETABLE else RunLine(last).scheduled_time
+        return (*time, _describe_run(last))
+
+    @property
+    def _outcome(self) -> str | None:
+        run = self.job.status.run
+        return None if run is None else run.outcome
+
+    @property
+    def _due_ms(self) -> int | None:
+        due = self.job.status.next_due
+        return None if due is None else round(due.timestamp() * 1000)
+
+    @property
+    def _is_overdue(self) -> bool:
+        return self._due_ms is not None and self._due_ms < self.now_ms - LATE_MS
 
     def json(self) -> dict[str, Any]:
         job = self.job.status
@@ -138,11 +208,12 @@ class JobLine:
             "name": job.name,
             "schedules": list(job.schedules),
             "next_due": job.next_due and job.next_due.isoformat(),
-            "run": job.run and job.run._asdict(),
+            "run": self.job.current and RunLine(self.job.current).json(),
             "last": job.last and job.last._asdict(),
             "paused_by": job.paused_by,
             "kind": self.job.kind,
             "path": self.job.path,
+            "state": self.state,
         }
 
 
@@ -150,11 +221,23 @@ class JobLine:
 class RunLine:
     run: StoredRun
 
+    @property
+    def scheduled_time(self) -> Phrase:
+        return (self.run.record.due_s * 1000 or "unknown time",)
+
+    @property
+    def description(self) -> str:
+        return _describe_run(self.run)
+
     def text(self) -> str:
-        return one_line(f"{_scheduled_time(self.run.record)}  {_describe_run(*self.run)}")
+        return one_line(f"{_as_text(self.scheduled_time)}  {self.description}")
 
     def json(self) -> dict[str, Any]:
         return {**self.run.record._asdict(), **self.run.labels}
+
+
+def _as_text(phrase: Phrase) -> str:
+    return " ".join(part if isinstance(part, str) else local_time(part) for part in phrase)
 
 
 def _readable_schedule(schedule: str) -> str:
@@ -169,23 +252,31 @@ def _readable_schedule(schedule: str) -> str:
     return f"every {seconds}s"
 
 
-def _scheduled_time(run: RunRecord) -> str:
-    return local_time(run.due_s * 1000) if run.due_s else "unknown time"
-
-
-def _describe_run(run: RunRecord, labels: Mapping[str, str] | None = None) -> str:
+def _describe_run(stored: StoredRun) -> str:
     """Return a description such as ``done by host7:4711 in 0.8 s, try 2``."""
-    named = [f"{name.removesuffix('_id')} {text}" for name, text in (labels or {}).items()]
+    run = stored.record
+    named = [f"{name.removesuffix('_id')} {text}" for name, text in stored.labels.items()]
     if run.last_due_s:  # a range of skipped times
         through = f" through {local_time(run.last_due_s * 1000)}" if run.last_due_s > run.due_s else ""
         return ", ".join([f"skipped{through}", *named, run.error])
-    preposition = "on" if run.outcome == "running" else "by"
-    worker = f" {preposition} {run.worker}" if run.worker else ""
-    parts = [run.outcome + worker, *named]
-    if run.seconds is not None:
-        parts[0] += f" in {run.seconds:.1f} s"
+    is_skipped_by_operator = run.outcome == SKIPPED and run.error.startswith("skipped by ")
+    if is_skipped_by_operator:
+        parts = [run.error, run.worker and f"had begun on {run.worker}", *named]
+    else:
+        parts = [_describe_outcome(run), *named]
     if run.attempt > 1:
         parts.append(f"try {run.attempt}")
     if run.by:
         parts.append(f"started by {run.by}")
-    return ", ".join([*parts, *([run.error] if run.error else [])])
+    if run.outcome == ABANDONED:
+        parts.append("its lock is gone")
+    if not is_skipped_by_operator:
+        parts.append(run.error)
+    return ", ".join(filter(None, parts))
+
+
+def _describe_outcome(run: RunRecord) -> str:
+    preposition = "on" if run.outcome == RUNNING else "by"
+    worker = f" {preposition} {run.worker}" if run.worker else ""
+    duration = "" if run.seconds is None else f" in {run.seconds:.1f} s"
+    return run.outcome + worker + duration

@@ -439,7 +439,7 @@ def resume_job(state: JobState, command: Command) -> Step:
 
 
 def skip_run(state: JobState, command: Command) -> Step:
-    """Abandon the run that is in progress or waiting to be repeated."""
+    """Skip the run that is in progress or waiting to be repeated."""
     if state.run is None:
         return Step(state)
     return _finish(state, state.run._replace(outcome=SKIPPED, error=f"skipped by {command.by}"))

@@ -15,7 +15,7 @@ import trio
 import coord
 from coord.internal.beat_record import BeatRecord
 from coord.internal.formatting import local_time
-from coord.internal.run_history import History, Record
+from coord.internal.run_history import History, Record, worker_name
 from coord.internal.znode_names import znode_name
 from coord.recipes.timetables.layout import Cursor, JobState, RunRecord
 from coord.testing import embedded_server
@@ -59,7 +59,7 @@ def run(outcome: str, **fields: Any) -> Record:
 async def test_once_shows_its_current_and_completed_turns(zk: coord.Client) -> None:
     once = Once(zk, "/jobs/report", data=b"host7")
     async with once.turn("monday"):
-        assert await text(zk, "/jobs") == ["report  Once  running on host7"]
+        assert await text(zk, "/jobs") == [f"report  Once  running on host7, owner {worker_name()}"]
     async with once.turn("tuesday"), Once(zk, "/jobs/cleanup", within=60).turn():
         pass
     cleanup, report = await text(zk, "/jobs")
@@ -82,11 +82,12 @@ async def test_celery_entries_with_and_without_a_history(zk: coord.Client) -> No
     await put_entry(zk, "report")
     await put(zk, "/shop/history/report", History([run("failed", error="refused", task_id="17")]).encode())
     await put_entry(zk, "sending", sending="18")
+    await zk.create("/shop/leader/beat", ephemeral=True, make_parents=True)
     expected = [
         "new  Celery  no runs yet",
         f"old  Celery  last: {DUE} done",
         f"report  Celery  last: {DUE} failed by host7 in 0.5 s, task 17, refused",
-        "sending  Celery  running",
+        "sending  Celery  running, task 18",
     ]
     assert await text(zk, "/shop") == await text(zk, "/shop/entries") == expected
     runs = [f"{DUE}  failed by host7 in 0.5 s, task 17, refused"]
@@ -130,7 +131,7 @@ async def test_a_timetable_keeps_its_output_next_to_other_jobs(zk: coord.Client)
     timetable, once = await listed(zk, "/jobs")
     assert timetable.text() == f"report  every 1s  next: {local_time(10**13 + 1000)}"
     released = ["name", "schedules", "next_due", "run", "last", "paused_by"]
-    assert list(timetable.json()) == list(once.json()) == [*released, "kind", "path"]
+    assert list(timetable.json()) == list(once.json()) == [*released, "kind", "path", "state"]
     assert (timetable.json()["kind"], once.json()["kind"]) == ("Timetable", "Once")
 
 

@@ -52,7 +52,8 @@ def test_a_job_of_coord_once_cannot_be_started(page: Any, address: str, hosts: s
     page.goto(f"{address}#/jobs")
     row = page.locator(".timetable", has_text=root).get_by_role("row", name="mail")
     expect(row).to_contain_text("coord once")
-    expect(row.get_by_role("button")).to_have_text(["Pause"])
+    expect(row.get_by_role("button")).to_have_text(["Pause", "Skip this run"])
+    expect(row.get_by_role("button", name="Skip")).to_be_disabled()
 
 
 def test_other_schedulers_show_their_text_and_have_no_buttons(

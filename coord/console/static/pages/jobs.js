@@ -1,21 +1,14 @@
 // The "Jobs" view: the jobs of Timetable, Once, Celery and APScheduler, with their next and last runs.
+// With the path of a job in its URL, the view shows the runs of that job instead.
 
-import { read, readLines, send } from "../api.js";
-import { linkTo } from "../routes.js";
+import { read, readLines } from "../api.js";
 import { button, element } from "../dom.js";
 import { live } from "../live.js";
-import { notice, reportError } from "../notices.js";
-import { count, dateTime, number, timeAgo } from "../format.js";
+import { count, number } from "../format.js";
 import { hiddenNotes } from "../partial.js";
+import { JobCard } from "./job_card.js";
+import { JobRuns } from "./job_runs.js";
 import { Poller } from "./poller.js";
-
-const NONE = "–";
-const CONFIRMATIONS = {
-    start: "Requested a run of",
-    pause: "Paused",
-    resume: "Resumed",
-    skip: "Skipped the current run of",
-};
 
 export class JobsPage {
     /** The argument is the response of /api/console. */
@@ -26,14 +19,23 @@ export class JobsPage {
         const searchButton = button("Search again", { onclick: () => this.show() });
         const head = element("div", { class: "page-head" }, element("h1", {}, "Jobs"), this.status, searchButton);
         this.container = element("section", { class: "page" });
-        this.poller = new Poller(this.container, () => (this.isComplete ? this.refresh() : this.search()));
+        this.poller = new Poller(this.container, () => {
+            if (this.runs.path) return this.runs.refresh();
+            return this.isComplete ? this.refresh() : this.search();
+        });
         this.notes = element("div");
-        this.container.append(head, this.poller.warning, this.notes, this.list);
-        this.cards = new Map(); // path of the timetable -> card
+        this.overview = [head, this.notes, this.list];
+        this.runs = new JobRuns();
+        this.container.append(head, this.runs.head, this.poller.warning, this.notes, this.list, this.runs.body);
+        this.cards = new Map(); // path of the timetable -> JobCard
         live.addEventListener("outage", () => (this.isComplete = false));
     }
 
-    show() {
+    show(path = "/") {
+        const job = path === "/" ? null : path;
+        this.runs.select(job);
+        for (const part of this.overview) part.hidden = job !== null;
+        if (job) this.searching?.abort();
         this.isComplete = false;
         return this.poller.start();
     }
@@ -69,92 +71,25 @@ export class JobsPage {
     }
 
     async draw(path, signal) {
-        const { jobs, hidden } = await read("timetable", { path }, signal);
-        const text = JSON.stringify([jobs, hidden]);
-        const existing = this.cards.get(path);
-        if (existing?.text === text) return; // redrawing would lose the user's text selection
-        const card = element(
-            "section",
-            { class: "card timetable" },
-            element("div", { class: "card-head" }, element("h2", { class: "mono" }, path)),
-            element("div", { class: "wide-table" }, this.table(jobs)),
-            hiddenNotes("jobs", hidden),
-        );
-        if (existing) existing.card.replaceWith(card);
-        else this.list.append(card);
-        this.cards.set(path, { card, text });
+        const response = await read("timetable", { path }, signal);
+        if (!this.cards.has(path)) {
+            const card = new JobCard(path, this);
+            this.cards.set(path, card);
+            this.list.append(card.container);
+        }
+        this.cards.get(path).update(response);
     }
 
-    table(jobs) {
-        const head = ["Job", "Scheduler", "Schedule", "Next run", "Last run", ""].map((name) =>
-            element("th", { scope: "col" }, name),
-        );
-        const rows = jobs.map((job) => {
-            const actionButtons = this.writable && job.kind === "Timetable" && this.actionButtons(job);
-            return element(
-                "tr",
-                { class: job.last && job.last.outcome !== "done" ? "row-warn" : null },
-                element("td", {}, element("a", { href: linkTo("tree", job.path) }, job.name)),
-                element("td", { "data-label": "Scheduler" }, job.is_coord_once ? "coord once" : job.kind),
-                element("td", { class: "mono", "data-label": "Schedule" }, schedules(job) || NONE),
-                element("td", { "data-label": "Next run" }, nextRun(job)),
-                element("td", { "data-label": "Last run" }, element("span", {}, lastRun(job))),
-                element("td", {}, actionButtons && element("div", { class: "job-actions" }, actionButtons)),
-            );
-        });
-        return element(
-            "table",
-            {},
-            element("thead", {}, element("tr", {}, head)),
-            element("tbody", {}, rows),
-        );
+    /** Whether the pointer is on the buttons of a job, which must then stay where they are. */
+    get isPointingAtButtons() {
+        return this.pointedButtons?.isConnected ?? false;
     }
 
-    actionButtons(job) {
-        const { path } = job;
-        const actionButton = (text, name) =>
-            button(text, {
-                class: "button",
-                name: `${name === "resume" ? "pause" : name} ${path}`, // Resume inherits the focus of Pause
-                onclick: async () => {
-                    try {
-                        await send("POST", "timetable", { path, order: name });
-                        notice(`${CONFIRMATIONS[name]} ${path}`);
-                        await this.refresh();
-                    } catch (error) {
-                        reportError(error);
-                    }
-                },
-            });
-        return [
-            !job.is_coord_once && actionButton("Start now", "start"),
-            job.paused_by ? actionButton("Resume", "resume") : actionButton("Pause", "pause"),
-            job.run && actionButton("Skip this run", "skip"),
-        ];
+    /** Called with the buttons of a job when the pointer enters them, and with null when it leaves them. */
+    pointAt(buttons) {
+        this.pointedButtons = buttons;
+        if (buttons === null) for (const card of this.cards.values()) card.catchUp();
     }
-}
-
-/** An interval is stored in seconds, such as "every 3600", and is shown with a unit, such as "every 1h". */
-function schedules(job) {
-    const withUnit = (_, seconds) => {
-        if (seconds % 3600 === 0) return `every ${seconds / 3600}h`;
-        if (seconds % 60 === 0) return `every ${seconds / 60}m`;
-        return `every ${seconds}s`;
-    };
-    return job.schedules.map((schedule) => schedule.replace(/^every (\d+)$/, withUnit)).join("; ");
-}
-
-function nextRun({ kind, run, paused_by, next_due }) {
-    if (run) return run.worker ? `${run.outcome}, ${run.worker}` : run.outcome;
-    if (paused_by) return `paused by ${paused_by}`;
-    if (kind !== "Timetable") return NONE; // only the program knows the next run
-    return next_due ? dateTime(Date.parse(next_due)) : "unknown";
-}
-
-function lastRun({ last }) {
-    if (!last) return "none yet";
-    const worker = last.worker && ` by ${last.worker}`;
-    return [`${last.outcome}${worker} `, timeAgo(last.began_ms), last.error && `: ${last.error}`];
 }
 
 function emptyMessage() {

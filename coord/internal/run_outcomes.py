@@ -11,7 +11,7 @@ FAILED: Final = "failed"
 INTERRUPTED: Final = "interrupted"
 """The worker crashed or lost the job's lock before it recorded the end of the run."""
 SKIPPED: Final = "skipped"
-"""An operator abandoned the run, or the scheduled times were never started. `error` gives the reason."""
+"""An operator skipped the run, or the scheduled times were never started. `error` gives the reason."""
 
 ERROR_MAX: Final = 300
 """How many characters of an error message a record keeps."""

@@ -46,7 +46,7 @@ MODULES: Final = (
 # fmt: on
 SECTION = "Servers"
 EVERYDAY_SECTION: Final = "Everyday commands"
-EVERYDAY: Final = ("serve", "demo", "console", "shell", "lock", "once", "locks", "jobs", "members")
+EVERYDAY: Final = ("serve", "demo", "console", "shell", "lock", "once", "status", "locks", "jobs", "members")
 """The commands that `coord --help` lists first, instead of in the sections of their modules."""
 SECTIONS: Final = (EVERYDAY_SECTION, "Znodes", "Subtrees", "Locks, jobs and monitoring", SECTION)
 """The order of the sections in the help. Other sections come last."""
@@ -458,7 +458,7 @@ def wants_json() -> bool:
 # -- suggestions for unknown commands and options --------------------------------------------------------
 
 COMMAND_EQUIVALENTS: Final = {
-    **dict.fromkeys(("status", "info", "health", "endpoint", "member", "mntr", "srvr", "ruok"), "members"),
+    **dict.fromkeys(("info", "health", "endpoint", "member", "mntr", "srvr", "ruok"), "members"),
     **dict.fromkeys(("start", "start-foreground", "run", "server", "up"), "serve"),
     **dict.fromkeys(("put", "write", "store"), "create or set"),
     **dict.fromkeys(("add", "mkdir", "mk", "touch", "new"), "create"),

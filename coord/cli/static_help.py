@@ -62,8 +62,10 @@ Everyday commands:
   shell                 Start an interactive shell, like zkCli.
   lock                  Run a command while holding a lock.
   once                  Run a cron job on only one of several machines.
+  status                List the recipes in a subtree, stuck ones first.
   locks                 List the holders and waiters of the locks in a subtree.
-  jobs                  List scheduled jobs, or the runs of one job.
+  jobs                  List the scheduled jobs in a subtree, or the runs of one
+                        job.
   members               Print the mode and the latest zxid of each server.
 
 Znodes:

@@ -12,38 +12,28 @@ from coord.console.errors import ApiError
 from coord.console.streaming import Emit
 from coord.tools.hidden_paths import paths_json
 from coord.tools.job_listing import JOB_COMMANDS, JobLine, control_job, run_id, runs_at, skip_shown_run
+from coord.tools.recipe_search import RecipeSearch, ZnodeReader
 from coord.tools.scheduled_jobs import (
-    JOB_CHILDREN,
-    SAMPLE_SIZE,
-    JobReader,
+    JOBS,
     jobs_below,
-    parents_of_jobs,
 )
-from coord.tools.subtrees.search_walk import SearchWalk
 
 
 async def find_timetables(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
     """Emit ``{"path": …, "seen": count}`` for each parent of scheduled jobs, then ``{"end": "all"}``."""
-    walk = SearchWalk(zk, get_str(query, "below", "/"))
-    reader = JobReader(zk)
-    checked = set[str]()
-    while not walk.is_done:
-        listed = await walk.next_batch()
-        parents = [path.rpartition("/")[0] or "/" for path, names in listed if JOB_CHILDREN & {*names}]
-        sample = [f"{path.rstrip('/')}/{name}" for path, names in listed for name in names[:SAMPLE_SIZE]]
-        for parent in [*parents, *await parents_of_jobs(reader, sample)]:
-            if parent not in checked and await jobs_below(reader, parent):
-                await emit({"path": parent, "seen": walk.seen})
-            checked.add(parent)
-        await emit({"seen": walk.seen})
-    await emit({"seen": walk.seen, "end": "all", **paths_json("hidden", [*walk.hidden, *reader.hidden])})
+    search = RecipeSearch(zk, get_str(query, "below", "/"), [JOBS])
+    while not search.is_done:
+        for parent in dict.fromkeys(job.parent for job in await search.next_batch()):
+            await emit({"path": parent, "seen": search.seen})
+        await emit({"seen": search.seen})
+    await emit({"seen": search.seen, "end": "all", **paths_json("hidden", search.hidden)})
 
 
 async def read_timetable(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
     """Return the jobs below one znode."""
     path = get_str(query, "path")
     now_ms = round(time.time() * 1000)
-    reader = JobReader(zk)
+    reader = ZnodeReader(zk)
     jobs = await jobs_below(reader, path)
     return {"jobs": [_row(JobLine(job, now_ms)) for job in jobs], **paths_json("hidden", reader.hidden)}
 
@@ -63,7 +53,7 @@ def _row(line: JobLine) -> dict[str, Any]:
 async def read_runs(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
     """Return the runs of one job, in the words of ``coord jobs PATH``."""
     path = get_str(query, "path")
-    reader = JobReader(zk)
+    reader = ZnodeReader(zk)
     lines = await runs_at(reader, path)
     if lines is None and not reader.hidden:
         raise NoNode("there is no job at this path", path=path, operation="jobs")

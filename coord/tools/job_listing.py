@@ -20,12 +20,13 @@ from coord.recipes.timetables.timetable import skip_run_if
 from coord.tools.apscheduler_removal import remove_apscheduler_job
 from coord.tools.command_io import Output
 from coord.tools.hidden_paths import hidden_warning, topmost
+from coord.tools.recipe_search import RecipeSearch, ZnodeReader, is_within
 from coord.tools.results import Note
 from coord.tools.scheduled_jobs import (
     ABANDONED,
     APSCHEDULER,
+    JOBS,
     TIMETABLE,
-    JobReader,
     StoredJob,
     StoredRun,
     job_at,
@@ -33,7 +34,7 @@ from coord.tools.scheduled_jobs import (
     runs_of,
     timetable_jobs,
 )
-from coord.wire.paths import parent_of
+from coord.wire.paths import join, parent_of
 
 NO_JOBS = 1
 """The exit code if there is no job."""
@@ -47,9 +48,9 @@ Phrase = tuple[str | int, ...]
 
 
 async def jobs(zk: Client, out: Output, path: str) -> int:
-    """Print the jobs below `path` or, if it is a job itself, its runs. Raises `NoAuth`, after printing the
-    other jobs, if the state of a timetable's job may not be read."""
-    reader = JobReader(zk)
+    """Print the jobs in the subtree of `path` or, if it is a job itself, its runs. Raises `NoAuth`, after
+    printing the other jobs, if the state of a timetable's job directly below `path` may not be read."""
+    reader = ZnodeReader(zk)
     stored = await jobs_below(reader, path)
     if path in reader.hidden:
         raise NoAuth(path=path, operation="jobs")
@@ -59,30 +60,45 @@ async def jobs(zk: Client, out: Output, path: str) -> int:
     lines: Sequence[JobLine | RunLine] = runs or [JobLine(job, now_ms) for job in stored]
     for line in lines:
         out(line)
-    if reader.hidden:
-        out(Note(hidden_warning("jobs", topmost(reader.hidden))))
+    search = RecipeSearch(zk, path, [JOBS], depth_first=True)
+    search.exclude(JOBS, path, stored)
+    deeper = _deeper_lines(path, await search.complete(out), stored) if runs is None else []
+    for line in deeper:
+        out(line)
+    if unreadable := topmost([*reader.hidden, *search.hidden]):
+        out(Note(hidden_warning("jobs", unreadable)))
     if states := [
         hidden for hidden in reader.hidden if parent_of(hidden) != path and hidden.endswith(f"/{STATE}")
     ]:
         raise NoAuth(path=min(states), operation="jobs")
-    if not lines and runs is None:
+    if not lines and not deeper and runs is None:
         if await zk.exists(path) is None:
             raise NoNode(path=path, operation="jobs")
-        message = "the znode exists, but no job was found there; pass the path of a job or of its parent"
+        message = "the znode exists, but no job was found at or below it; check the path"
         raise NoNode(message, path=path, operation="jobs")
-    return 0 if lines else NO_JOBS
+    return 0 if lines or deeper else NO_JOBS
 
 
-async def runs_at(reader: JobReader, path: str) -> list[RunLine] | None:
+def _deeper_lines(path: str, found: Sequence[StoredJob], shown: Sequence[StoredJob]) -> list[JobLine]:
+    """Return the lines of the jobs that a search has `found` below `path`, and that were not `shown` yet."""
+    now_ms = round(time.time() * 1000)
+    known = {job.path for job in shown}
+    jobs = [job for job in found if is_within(parent_of(job.path), path) and job.path not in known]
+    return [JobLine(job, now_ms, join(parent_of(job.path), "").removeprefix(join(path, ""))) for job in jobs]
+
+
+async def runs_at(reader: ZnodeReader, path: str) -> list[RunLine] | None:
     """Return the runs of the job at `path`, or None if there is no job."""
     parent, _, name = path.rstrip("/").rpartition("/")
+    if not name:
+        return None
     try:
-        history = await Timetable(reader.zk, parent or "/").history(name) if name else []
+        history = await Timetable(reader.zk, parent or "/").history(name)
     except NoNode:
         job = await job_at(reader, path)
         return None if job is None else [RunLine(run) for run in await runs_of(reader, job)]
     # A timetable records an abandoned run only when a worker repeats it.
-    stored = await timetable_jobs(reader, [f"{parent}/{name}"]) if name else []
+    stored = await timetable_jobs(reader, [f"{parent}/{name}"])
     abandoned = [run for job in stored for run in job.runs if run.record.outcome == ABANDONED]
     return [RunLine(run) for run in [*abandoned, *map(StoredRun, history)]]
 
@@ -94,7 +110,7 @@ async def control_job(zk: Client, path: str, command: str) -> None:
     try:
         await getattr(Timetable(zk, parent or "/"), command)(name)
     except NoNode:
-        if (job := await job_at(JobReader(zk), path)) is None:
+        if (job := await job_at(ZnodeReader(zk), path)) is None:
             raise
         if command == "remove" and job.kind == APSCHEDULER:
             await remove_apscheduler_job(zk, job.path)
@@ -118,6 +134,8 @@ async def skip_shown_run(zk: Client, path: str, shown_id: str) -> bool:
 class JobLine:
     job: StoredJob
     now_ms: int
+    prefix: str = ""
+    """The part of the job's path between the listed znode and the job's name."""
 
     @property
     def state(self) -> str:
@@ -152,7 +170,7 @@ class JobLine:
     def text(self) -> str:
         name = self.job.status.name
         is_in_path = self.job.path.endswith(f"/{name}") and "/" not in name
-        title = name if is_in_path else f"{name} ({self.job.path})"
+        title = self.prefix + name if is_in_path else f"{name} ({self.job.path})"
         return f"{one_line(title)}  {self.summary}"
 
     @property

@@ -15,14 +15,14 @@ from dataclasses import replace
 from coord import Client, States, Watch
 from coord.tools.command_io import Output
 from coord.tools.hidden_paths import hidden_warning
-from coord.tools.lock_search import LockSearch, read_lock_status
-from coord.tools.lock_status import LockStatus
+from coord.tools.lock_search import lock_search, read_lock_status, why_not_a_lock
+from coord.tools.lock_status import LockStatus, OtherUse
+from coord.tools.recipe_search import is_within
 from coord.tools.results import Note
+from coord.tools.status.command import find_other_use
 
 NO_HOLDER = 1
 """The exit code if the lock has no holder, or the election has no leader."""
-SMALL_SUBTREE = 1000
-"""A search of up to this many znodes shows no progress bar."""
 
 
 async def locks(zk: Client, out: Output, path: str, *, watch: bool = False) -> int:
@@ -30,17 +30,9 @@ async def locks(zk: Client, out: Output, path: str, *, watch: bool = False) -> i
     only those at `path`, after each change. If `path` is a double barrier, print its participants."""
     if watch:
         return await _print_changes(zk, out, path, lambda status: status, with_participants=True)
-    below: list[LockStatus] = []
-    with out.progress("searching") as advance:
-        status = await read_lock_status(zk, path, with_participants=True)
-        search = LockSearch(zk, path, depth_first=True)
-        reported = 0
-        while not search.is_done:
-            below += [lock for lock in await search.next_batch() if lock.path != path]
-            if search.seen > SMALL_SUBTREE:
-                advance(search.seen - reported)
-                reported = search.seen
-    below.sort(key=lambda lock: lock.path)
+    status = await _read(zk, path, with_participants=True)
+    search = lock_search(zk, path, depth_first=True)
+    below = [lock for lock in await search.complete(out) if not is_within(path, lock.path)]
     if hidden := search.hidden:
         out(Note(hidden_warning("locks", hidden)))
     return _print(out, replace(status, below=tuple(below), hidden=tuple(hidden)))
@@ -54,7 +46,20 @@ async def leader(zk: Client, out: Output, path: str, *, watch: bool = False) -> 
 
     if watch:
         return await _print_changes(zk, out, path, relabel)
-    return _print(out, relabel(await read_lock_status(zk, path)))
+    return _print(out, relabel(await _read(zk, path)))
+
+
+async def _read(
+    zk: Client, path: str, watch: Watch | None = None, *, with_participants: bool = False
+) -> LockStatus:
+    """Like `read_lock_status`, but also find out whether something other than a lock uses the path."""
+    status = await read_lock_status(zk, path, watch, with_participants=with_participants)
+    if status.contenders and (reason := await why_not_a_lock(zk, status)):
+        waiters = tuple(replace(contender, holds=False) for contender in status.contenders)
+        return replace(status, contenders=waiters, other_use=OtherUse(reason))
+    if status.contenders or status.participants or status.queue_command:
+        return status
+    return replace(status, other_use=await find_other_use(zk, path))
 
 
 def _print(out: Output, status: LockStatus) -> int:
@@ -74,10 +79,10 @@ async def _print_changes(
     """Print the status now and after each change. `relabel` adapts the wording of the status."""
 
     async def read(next_watch: Watch) -> LockStatus:
-        return await read_lock_status(zk, path, next_watch, with_participants=with_participants)
+        return await _read(zk, path, next_watch, with_participants=with_participants)
 
     def shown(status: LockStatus) -> object:
-        return status.contenders, status.participants, status.queue_command
+        return status.contenders, status.participants, status.queue_command, status.other_use
 
     # `States` calls `read` after each watch event, and yields only if what is shown has changed.
     async with States(zk.watch(), read, shown) as states:

@@ -31,6 +31,7 @@ from coord.tools.command_io import Output
 from coord.tools.lock_search import read_lock_status, why_not_a_lock
 from coord.tools.lock_status import ContenderStatus, LockStatus
 from coord.tools.results import Note
+from coord.tools.status.command import find_other_use
 from coord.tools.subtrees.walk import for_each
 from coord.wire.records import in_hex
 
@@ -134,7 +135,11 @@ async def find_holders(zk: Client, path: str, session_id: int | None = None) -> 
             f"expected a lock, but {path} belongs to a queue; use `{command}` to find a held item, and its "
             "option --release to release it"
         )
+    if not status.holders and status.contenders:
+        raise CannotUnlock(f"no permit of the semaphore {path} is held; `coord status` shows its limit")
     if not status.holders:
+        if other_use := await find_other_use(zk, path):
+            raise CannotUnlock(f"expected a lock, but {other_use.sentence}")
         raise CannotUnlock(f"nobody holds {path}; `coord locks /` lists the locks that are held")
     await _check_is_lock(zk, status)
     holders = [

@@ -16,9 +16,9 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from coord import Stat
 from coord.recipes.base.contender_names import (
@@ -31,7 +31,7 @@ from coord.recipes.base.contender_names import (
 )
 from coord.recipes.base.grant import REVOKE
 from coord.recipes.base.participants import member_name
-from coord.recipes.queues.layout import unclaimed_entries
+from coord.recipes.queues.layout import ENTRIES, TAKEN, is_curator_entry, unclaimed_entries
 from coord.recipes.semaphore.layout import semaphore_paths
 from coord.tools.formats import format_age, format_time, printable
 from coord.tools.results import data_json, long_json
@@ -58,17 +58,21 @@ def queue_command(path: str, names: Collection[str], *, has_item_locks: bool) ->
     """Return the command that shows the `Queue` to which `path` belongs, or "" if the `names` of its children
     indicate no queue. Curator's layout does not link a queue to its lock path, so that command has a
     placeholder."""
-    if "entries" in names and "taken" in names:
+    if ENTRIES in names and TAKEN in names:
         return f"coord queue {shlex.quote(path)}"
     entries = entry_names(names)
     if not entries:
         return ""
-    if entries[0].startswith("entry-"):
+    if not is_curator_entry(entries[0]):
         parent, _, name = path.rpartition("/")
-        return f"coord queue {shlex.quote(parent or '/')}" if name in ("entries", "taken") else ""
+        return f"coord queue {shlex.quote(parent or '/')}" if name in (ENTRIES, TAKEN) else ""
     if has_item_locks:
-        return f"coord queue QUEUE_PATH --layout curator --lock-path {shlex.quote(path)}"
-    return f"coord queue {shlex.quote(path)} --layout curator --lock-path LOCK_PATH"
+        return curator_queue_command(lock_path=path)
+    return curator_queue_command(path)
+
+
+def curator_queue_command(path: str = "QUEUE_PATH", lock_path: str = "LOCK_PATH") -> str:
+    return shlex.join(["coord", "queue", path, "--layout", "curator", "--lock-path", lock_path])
 
 
 @dataclass(frozen=True)
@@ -174,8 +178,15 @@ def _participant_line(participant: ContenderStatus, now_ms: int) -> str:
     return line if name is None else f"{line}  name {printable(name)}"
 
 
-def _participant_json(participant: ContenderStatus) -> dict[str, Any]:
+def participant_json(participant: ContenderStatus) -> dict[str, Any]:
     return {"name": member_name(participant.name), **participant.json()}
+
+
+class OtherUse(NamedTuple):
+    """A sentence on what uses a path instead of a lock, and the kind and path of that recipe, if known."""
+
+    sentence: str
+    recipe: Mapping[str, str] | None = None
 
 
 @dataclass(frozen=True)
@@ -201,6 +212,8 @@ class LockStatus:
     """Whether the text says that the contenders' times are those of their requests."""
     parents: tuple[str, ...] = ()
     """The znodes below which holders and waiters appear. They need not exist."""
+    other_use: OtherUse | None = None
+    """What uses `path` instead of a lock, if that is known."""
 
     def for_terminal(self) -> LockStatus:
         below = self.below and tuple(lock.for_terminal() for lock in self.below)
@@ -209,6 +222,10 @@ class LockStatus:
     @property
     def holders(self) -> list[ContenderStatus]:
         return [contender for contender in self.contenders if contender.holds]
+
+    @property
+    def is_semaphore(self) -> bool:
+        return len(self.parents) > 1
 
     @property
     def has_item_locks(self) -> bool:
@@ -228,6 +245,10 @@ class LockStatus:
             head += [_participant_line(participant, self.now_ms) for participant in self.participants]
         elif self.queue_command:
             head.append(self.queue_hint)
+        elif self.other_use:
+            head.append(printable(self.other_use.sentence))
+        elif self.contenders and not self.holders:
+            head.append(printable(f"no permit of the semaphore {self.path} is held"))
         elif not self.holders and not any(lock.has_item_locks for lock in self.below or ()):
             head.append(f"{self.no_holder_text} {self.path}")
         lines = [*head, *self._contender_lines()]
@@ -250,9 +271,10 @@ class LockStatus:
     def json(self) -> dict[str, Any]:
         below = {} if self.below is None else {"below": [lock.json() for lock in self.below]}
         hidden = {"hidden": list(self.hidden)} if self.hidden else {}
-        participants = [_participant_json(participant) for participant in self.participants]
+        participants = [participant_json(participant) for participant in self.participants]
         barrier = {"participants": participants} if participants else {}
         queue = {"queue_command": self.queue_command} if self.queue_command else {}
+        recipe = {"recipe": self.other_use.recipe} if self.other_use and self.other_use.recipe else {}
         return {
             "path": self.path,
             "time_ms": self.now_ms,
@@ -260,6 +282,7 @@ class LockStatus:
             "waiting": [contender.json() for contender in self.contenders if not contender.holds],
             **barrier,
             **queue,
+            **recipe,
             **below,
             **hidden,
         }

@@ -16,7 +16,14 @@ from coord.cli.job import ExitWith
 from coord.cli.queues.results import DeadLetter, Holder, ItemLine, QueueReport
 from coord.client.compound_operations import first_children, owner_names
 from coord.recipes import KAZOO, Layout, PendingItem, Queue
-from coord.recipes.queues.layout import QueueLayout, child_path, is_delayed, queue_layout
+from coord.recipes.queues.layout import (
+    QueueLayout,
+    child_path,
+    is_dead_letter,
+    is_delayed,
+    is_entry,
+    queue_layout,
+)
 from coord.tools.command_io import Output
 from coord.tools.formats import counted
 from coord.tools.lock_status import entry_names
@@ -57,7 +64,7 @@ async def show(zk: Client, out: Output, address: QueueAddress, limit: int) -> No
 
 async def put_back(zk: Client, out: Output, address: QueueAddress, name: str) -> None:
     queue = await _open(zk, out, address)
-    if not _is_dead_letter(name):
+    if not is_dead_letter(name):
         raise ValueError(f"expected the name of a dead letter, as `coord queue` shows it, got {name!r}")
     try:
         await queue.put_back(name)
@@ -75,10 +82,10 @@ async def put_back_all(zk: Client, out: Output, address: QueueAddress) -> None:
 
 async def remove(zk: Client, out: Output, address: QueueAddress, name: str) -> None:
     queue = await _open(zk, out, address)
-    if _is_dead_letter(name):
+    if is_dead_letter(name):
         if not await queue.remove_aside(name):
             raise _no_dead_letter(address, name)
-    elif not is_delayed(name) and not entry_names([name]):
+    elif not is_delayed(name) and not is_entry(name):
         raise ValueError(
             f"expected the name of an item or a dead letter, as `coord queue` shows it, got {name!r}"
         )
@@ -96,7 +103,7 @@ async def remove(zk: Client, out: Output, address: QueueAddress, name: str) -> N
 
 async def release(zk: Client, out: Output, address: QueueAddress, name: str, session_id: int | None) -> None:
     queue = await _open(zk, out, address)
-    if not entry_names([name]):
+    if not is_entry(name):
         raise ValueError(f"expected the name of a held item, as `coord queue` shows it, got {name!r}")
     holder = await _find_holder(zk, address, name)
     if holder is None:
@@ -185,12 +192,6 @@ async def _with_holders(zk: Client, paths: QueueLayout, items: Sequence[PendingI
 
 def _dead_letter(paths: QueueLayout, name: str, node: Node) -> DeadLetter:
     return DeadLetter(name, paths.only_message(node.data), node.stat.ctime)
-
-
-def _is_dead_letter(name: str) -> bool:
-    """Whether the name has a dead letter's form: the name of an entry, a dot and a sequence number."""
-    entry, _, number = name.partition(".")
-    return bool(entry_names([entry])) and number.removeprefix("-").isdecimal()
 
 
 def _no_dead_letter(address: QueueAddress, name: str) -> ExitWith:

@@ -1,6 +1,6 @@
-"""The options of the commands `locks`, `unlock`, `leader`, `brokers`, `watch` and `top`.
+"""The options of the commands `status`, `locks`, `unlock`, `leader`, `brokers`, `watch` and `top`.
 
-The first four are implemented in `coord.tools`, and the others in this package. Full-screen views need a
+The first five are implemented in `coord.tools`, and the others in this package. Full-screen views need a
 terminal. Without a terminal, or with ``--json``, the commands print lines instead.
 """
 
@@ -12,15 +12,32 @@ from typing import Any
 import click
 
 from coord.cli.command_line import TargetOption, cli, path_argument, wants_json
+from coord.cli.completion import complete_path
 from coord.cli.job import Job, long_running, stream, with_client, with_servers, writing
 from coord.cli.views.watch import watch_subtree
 from coord.tools import lock_listing, lock_release
 from coord.tools.brokers import list_brokers
 from coord.tools.server_table import SORT_KEYS
+from coord.tools.status.command import show_status
 
 SECTION = "Locks, jobs and monitoring"  # the heading under which `coord --help` lists these commands
 
 watch_option = click.option("--watch", is_flag=True, help="Print again after each change.")
+
+
+@cli.command()
+@click.argument("path", default="/", shell_complete=complete_path)
+def status(path: str) -> Job:
+    """List the recipes in a subtree, stuck ones first.
+
+    Prints one line for each lock, semaphore, election, lease, barrier, queue, rate limiter, job, party,
+    service and broker cluster at or below PATH, which is / by default. Whatever has failed, is paused or
+    waits comes first. A line names the command that shows more, if there is one.
+
+    The command changes nothing, and names the subtrees that you may not read. Its exit code does not depend
+    on the states of the recipes. For the state of the servers, use `coord members`.
+    """
+    return long_running(with_client(show_status, path))
 
 
 @cli.command()

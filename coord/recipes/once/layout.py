@@ -22,6 +22,7 @@ from coord.recipes.base.json_data import encode_json, parse_json_object
 from coord.recipes.errors import BadRecord
 
 TURNS: Final = "turns"  # a znode name
+LOCK: Final = "lock"  # a znode name
 DONE: Final = "done"
 """The outcome of a turn that must not run again."""
 

@@ -36,7 +36,6 @@ class QueueStatus:
 
 
 async def read_status(zk: Client, layout: QueueLayout) -> QueueStatus:
-    await zk.sync(layout.entries)  # the server may lag behind the one on which an item was put
     first_delayed, delayed = await children_of(zk, layout.delayed, 1)  # first, so that no move hides an item
     entries = unclaimed_entries((await children_of(zk, layout.entries))[0], ())
     held = None

@@ -28,6 +28,8 @@ from coord.internal.backoff import count_conflict
 from coord.recipes.base.json_data import encode_json, parse_json
 from coord.recipes.errors import LayoutConflict
 
+STATE: Final = "state"
+WAITERS: Final = "waiters"
 BUCKETS: Final = 50  # small grants share an entry until it has `limit / BUCKETS` permits
 ENTRIES_MAX: Final = 2 * BUCKETS + 1
 PAUSES_MAX: Final = 20
@@ -46,11 +48,11 @@ class Settings(NamedTuple):
 
     @property
     def state_path(self) -> str:
-        return f"{self.path.rstrip('/')}/state"
+        return f"{self.path.rstrip('/')}/{STATE}"
 
     @property
     def waiters_path(self) -> str:
-        return f"{self.path.rstrip('/')}/waiters"
+        return f"{self.path.rstrip('/')}/{WAITERS}"
 
     @property
     def znode_paths(self) -> tuple[str, str]:
@@ -68,6 +70,46 @@ class _Entry(NamedTuple):
     @property
     def is_pause(self) -> bool:
         return self.limit == 0
+
+    def lifetime(self, period: float) -> float:
+        pause = _PAUSE_ID.fullmatch(self.id) if self.is_pause else None
+        return int(pause[1]) / 1000 if pause else period
+
+
+def _decode(data: bytes) -> tuple[dict[str, Any], list[_Entry]]:
+    """Return the fields of the log and its entries. Invalid data has neither."""
+    try:
+        fields: Any = parse_json(data)
+        return fields, [_Entry(str(name), *map(int, rest)) for name, *rest in fields["log"]]
+    except (ValueError, TypeError, KeyError, OverflowError):
+        return {}, []
+
+
+class Usage(NamedTuple):
+    """What an observer can tell from a log. `limit` is None if no entry has stored it."""
+
+    used: int
+    limit: int | None
+    period: float
+    paused_until_ms: int | None
+
+
+def usage_of(data: bytes, stat: Stat, now_ms: int) -> Usage | None:
+    """Interpret the znode `STATE` by the server's timestamps. Returns None if it is not a log."""
+    fields, entries = _decode(data)
+    period = fields.get("period")
+    if not isinstance(period, int | float) or "monotonic_only" not in fields:
+        return None
+
+    def end_ms(entry: _Entry) -> float:
+        return (stat.mtime if entry.epoch == _UNSTAMPED else entry.server_ms) + entry.lifetime(period) * 1000
+
+    grants = [entry for entry in entries if not entry.is_pause]
+    recent = [entry for entry in grants if end_ms(entry) > now_ms]
+    limit = min((entry.limit for entry in recent or grants[-1:]), default=None)
+    pause_end_ms = max((end_ms(entry) for entry in entries if entry.is_pause), default=0)
+    paused_until_ms = round(pause_end_ms) if pause_end_ms > now_ms else None
+    return Usage(sum(entry.permits for entry in recent), limit, period, paused_until_ms)
 
 
 @dataclass(slots=True)
@@ -137,11 +179,7 @@ class PermitLog:
         )
 
     def _parse(self, state: Node) -> list[_Entry]:
-        try:
-            fields: Any = parse_json(state.data) if state.data else {**self._header, "log": []}
-            entries = [_Entry(str(name), *map(int, rest)) for name, *rest in fields["log"]]
-        except (ValueError, TypeError, KeyError, OverflowError):
-            fields = {}
+        fields, entries = _decode(state.data) if state.data else (self._header, [])
         if not self._header.items() <= fields.items():
             why = f"expected a rate limiter with {self._header}, got {state.data[:60]!r}: use another path"
             raise LayoutConflict(why, path=self._settings.path)
@@ -177,8 +215,7 @@ class PermitLog:
         return limit - sum(entry.permits for entry in entries)
 
     def _lifetime(self, entry: _Entry) -> float:
-        pause = _PAUSE_ID.fullmatch(entry.id) if entry.is_pause else None
-        return int(pause[1]) / 1000 if pause else self._settings.period
+        return entry.lifetime(self._settings.period)
 
     def _prune(self, entries: list[_Entry]) -> None:
         """Remove the entries that have expired or are empty."""

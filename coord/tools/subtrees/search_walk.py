@@ -7,6 +7,7 @@ read.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
 
 from coord import Client, CoordError, GetChildren, NoAuth
 from coord.client.compound_operations import read_many
@@ -36,6 +37,7 @@ class SearchWalk:
         self._queue = deque([root])
         self._batch_size = 1
         self._count_requests = 0
+        self._skipped: set[str] = set()
         self.seen = 1
         """The number of znodes found so far."""
         self.hidden: list[str] = []
@@ -45,10 +47,15 @@ class SearchWalk:
     def is_done(self) -> bool:
         return not self._queue
 
+    def skip(self, paths: Iterable[str]) -> None:
+        """Do not list these znodes or anything below them, unless the walk has entered them already."""
+        self._skipped.update(paths)
+
     async def next_batch(self) -> list[tuple[str, list[str]]]:
         """Read the next batch of znodes. Returns the path and the child names of those that have children."""
         count = min(self._batch_size, len(self._queue))
-        paths = [self._queue.popleft() for _ in range(count)]
+        batch = [self._queue.popleft() for _ in range(count)]
+        paths = [path for path in batch if path not in self._skipped]
         if paths != [self._root]:
             check_listed_paths(self._zk.chroot, paths, "search")
         replies = await read_many(self._zk, [GetChildren(path) for path in paths], batch=count)

@@ -350,7 +350,7 @@ async def assert_refused(zk: Client, path: str, message: str) -> None:
     ("znode", "ephemeral", "path", "message"),
     [
         ("/x/0000000001", False, "/x", "nobody holds /x"),
-        ("/x/" + "f" * 32, True, "/x", "nobody holds /x"),
+        ("/x/" + "f" * 32, True, "/x", "/x has ephemeral children that belong to no lock"),
         (f"/x/y/{GUID}__lock__0000000001", True, "/x", "nobody holds /x"),
         (f"/x/{GUID}__lock__0000000001", False, "/x", "persistent znode"),
         ("/x/member-0000000001", True, "/x", "does not look like a lock"),

@@ -1,0 +1,206 @@
+"""The search for recipes that `coord status`, `coord locks`, `coord jobs` and the console share.
+
+Recipes are not registered anywhere. A `Finder` therefore names *candidates* from the listings of a walk, and
+then reads each candidate once. docs/design/status.md has the evidence that each finder requires.
+
+The search only reads. It sends no `sync`, which a read-only server would refuse.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final, Generic, Protocol, TypeVar
+
+from coord import Client, CoordError, GetChildren, GetData, NoAuth, Stat
+from coord.client.compound_operations import read_many
+from coord.recipes.party.layout import is_of_lock_or_party
+from coord.recipes.queues.layout import is_delayed, is_entry
+from coord.tools.command_io import Output
+from coord.tools.hidden_paths import topmost
+from coord.tools.subtrees.search_walk import SearchWalk
+from coord.tools.subtrees.walk import for_each
+from coord.wire.paths import ancestors_of, is_valid_name, join, parent_of
+
+SAMPLE_SIZE: Final = 20
+"""How many children of a znode are read to find the recipes that only their data identifies."""
+READS_AT_ONCE: Final = 240
+"""The data of this many sampled znodes is in memory at a time."""
+SMALL_SUBTREE: Final = 1000
+"""A search of up to this many znodes shows no progress bar."""
+
+Listing = tuple[str, Sequence[str]]
+"""A path, and the names of its children."""
+
+
+class ZnodeReader:
+    """Reads znodes in batches. An unreadable znode is treated as missing, and is added to `hidden`."""
+
+    def __init__(self, zk: Client) -> None:
+        self.zk = zk
+        self.hidden: set[str] = set()
+
+    async def data(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
+        results = await self._read(GetData, paths)
+        return [result if isinstance(result, tuple) else None for result in results]
+
+    async def children(self, paths: Sequence[str]) -> list[list[str]]:
+        results = await self._read(GetChildren, paths)
+        return [sorted(result) if isinstance(result, list) else [] for result in results]
+
+    async def _read(self, operation: type[GetData | GetChildren], paths: Sequence[str]) -> Sequence[object]:
+        results = await read_many(self.zk, [operation(path) for path in paths])
+        for path, result in zip(paths, results, strict=True):
+            if isinstance(result, NoAuth):
+                self.hidden.add(path)
+        return results
+
+
+class Found(Protocol):
+    @property
+    def path(self) -> str: ...
+
+
+F = TypeVar("F", bound=Found, covariant=True)
+
+
+@dataclass(frozen=True)
+class Finder(Generic[F]):
+    """Recognizes one kind of recipe."""
+
+    read: Callable[[ZnodeReader, str], Awaitable[Sequence[F]]]
+    """Returns the recipes at a candidate, if there is evidence for any."""
+    by_names: Callable[[str, Sequence[str]], str | None] | None = None
+    """Returns the candidate that a listing suggests."""
+    by_data: Callable[[str, bytes], str | None] | None = None
+    """Returns the candidate that the data of a sampled znode suggests."""
+    has_siblings: bool = False
+    """Whether the recipe has znodes beside its path. The root of a search is then always a candidate."""
+    records: Sequence[str] = ()
+    """The subtrees of a found recipe that the walk need not enter, relative to its path."""
+
+
+class RecipeSearch(Generic[F]):
+    """Finds the recipes at and below `root`, and the one to which `root` belongs, in the order of a
+    `SearchWalk`. A recipe that may not be read is not found, but see `hidden`."""
+
+    def __init__(
+        self, zk: Client, root: str, finders: Sequence[Finder[F]], *, depth_first: bool = False
+    ) -> None:
+        self._root = root
+        self._finders = finders
+        self._walk = SearchWalk(zk, root, depth_first=depth_first)
+        self._reader = ZnodeReader(zk)
+        self._checked: set[tuple[Finder[F], str]] = set()
+        self._has_started = False
+
+    @property
+    def is_done(self) -> bool:
+        return self._walk.is_done
+
+    @property
+    def seen(self) -> int:
+        """The number of znodes found so far."""
+        return self._walk.seen
+
+    @property
+    def hidden(self) -> list[str]:
+        """The znodes so far that ACLs keep from this client, without their descendants."""
+        paths = [*self._walk.hidden, *self._reader.hidden]
+        return topmost(filter(self._is_related, paths))
+
+    def exclude(self, finder: Finder[F], candidate: str, recipes: Iterable[Found]) -> None:
+        """Record that a candidate has been read, so that neither it nor its recipes' records are searched."""
+        self._checked.add((finder, candidate))
+        self._walk.skip(join(recipe.path, name) for recipe in recipes for name in finder.records)
+
+    async def next_batch(self) -> list[F]:
+        """Search the next batch of znodes, and return the recipes among them."""
+        listings = await self._walk.next_batch()
+        if self._has_started:
+            return await self._examine(listings)
+        self._has_started = True
+        return await self._examine_root(listings)
+
+    async def complete(self, out: Output) -> list[F]:
+        """Search the rest, with a progress bar for a large subtree. Return the recipes, sorted by path."""
+        found: list[F] = []
+        while not self.is_done and self.seen <= SMALL_SUBTREE:
+            found += await self.next_batch()
+        if not self.is_done:
+            reported = 0
+            with out.progress("searching") as advance:
+                while not self.is_done:
+                    found += await self.next_batch()
+                    advance(self.seen - reported)
+                    reported = self.seen
+        return sorted(found, key=lambda recipe: recipe.path)
+
+    async def nearby(self) -> list[F]:
+        """Instead of walking, look only at the root and at a sample of its children."""
+        (names,) = await self._reader.children([self._root])
+        children = sample_of(self._root, names)
+        listings = zip(children, await self._reader.children(children), strict=True)
+        return await self._examine_root([(self._root, names), *listings])
+
+    async def _examine_root(self, listings: Sequence[Listing]) -> list[F]:
+        """Like `_examine`, but the root's own name and data, and the names of its ancestors, count too."""
+        root = self._root
+        lineage = [root, *ancestors_of(root)][:-1]
+        above = [(parent_of(path), [path.rpartition("/")[2]]) for path in lineage]
+        candidates = [(finder, root) for finder in self._finders if finder.has_siblings]
+        candidates += self._by_names([*above, (root, ())])
+        candidates += await self._by_data([root])
+        return [*await self._read(candidates), *await self._examine(listings)]
+
+    async def _examine(self, listings: Sequence[Listing]) -> list[F]:
+        sample = (child for path, names in listings for child in sample_of(path, names))
+        return await self._read([*self._by_names(listings), *await self._by_data(sample)])
+
+    def _by_names(self, listings: Sequence[Listing]) -> list[tuple[Finder[F], str]]:
+        return [
+            (finder, candidate)
+            for path, names in listings
+            for finder in self._finders
+            if finder.by_names and (candidate := finder.by_names(path, names))
+        ]
+
+    async def _by_data(self, sample: Iterable[str]) -> list[tuple[Finder[F], str]]:
+        tests = [(finder, finder.by_data) for finder in self._finders if finder.by_data]
+        paths = list(sample) if tests else []
+        candidates = []
+        for start in range(0, len(paths), READS_AT_ONCE):
+            chunk = paths[start : start + READS_AT_ONCE]
+            for path, node in zip(chunk, await self._reader.data(chunk), strict=True):
+                if node and (data := node[0]):
+                    candidates += [(finder, found) for finder, test in tests if (found := test(path, data))]
+        return candidates
+
+    async def _read(self, candidates: Iterable[tuple[Finder[F], str]]) -> list[F]:
+        new = [candidate for candidate in dict.fromkeys(candidates) if candidate not in self._checked]
+        self._checked.update(new)
+        results = await for_each(new, lambda candidate: candidate[0].read(self._reader, candidate[1]))
+        found: list[F] = []
+        for (finder, path), result in zip(new, results, strict=True):
+            if isinstance(result, NoAuth):
+                self._reader.hidden.add(path)
+            elif isinstance(result, CoordError):
+                raise result
+            else:
+                self.exclude(finder, path, result)
+                found += [recipe for recipe in result if self._is_related(recipe.path)]
+        return found
+
+    def _is_related(self, path: str) -> bool:
+        return is_within(path, self._root) or is_within(self._root, path)
+
+
+def is_within(path: str, root: str) -> bool:
+    """Whether `path` is `root` or one of its descendants."""
+    return path == root or path.startswith(join(root, ""))
+
+
+def sample_of(path: str, names: Sequence[str]) -> list[str]:
+    """Return the first children, without those whose names already identify them."""
+    first = filter(is_valid_name, names[:SAMPLE_SIZE])
+    return [join(path, n) for n in first if not (is_entry(n) or is_delayed(n) or is_of_lock_or_party(n))]

@@ -45,16 +45,29 @@ async def delete_all(zk: Client, out: Output, path: str, *, batch: int = BATCH_S
     """Delete the subtree at `path`, with `batch` znodes in each transaction.
 
     Znodes that other clients create in the meantime are deleted, too. Deletions are retried after a
-    connection loss. Raises `NoNode` if the znode does not exist, `NoAuth`, and `BadArguments` for the
-    server's root.
+    connection loss. Raises `NoNode` if the znode does not exist, `NoAuth`, and `BadArguments` for a
+    built-in znode.
     """
-    if path == "/" and not zk.chroot:
-        raise BadArguments("the root cannot be deleted", path=path, operation="deleteall")
+    check_deletable(zk, path, "deleteall")
     all_paths = await _find_all(zk, out, path, "deleteall")
     with out.progress("deleting", len(all_paths)) as advance:
         async with Pipeline() as pipeline:
             for paths in batches(reversed(all_paths), size=len, count=batch):
                 await pipeline.submit(partial(delete_batch, zk, paths, advance))
+
+
+def is_built_in(zk: Client, path: str) -> bool:
+    """Whether the znode is one that every server has, and refuses to delete."""
+    server_path = (zk.chroot + path).removesuffix("/")
+    return server_path in ("", "/zookeeper", "/zookeeper/quota", _CONFIG_PATH)
+
+
+def check_deletable(zk: Client, path: str, operation: str) -> None:
+    """Raise `BadArguments` for a built-in znode. The server would refuse only after its descendants, such as
+    all quotas, were deleted."""
+    if is_built_in(zk, path):
+        subject = "the root" if path == "/" else "the server's own znode"
+        raise BadArguments(f"{subject} cannot be deleted", path=path, operation=operation)
 
 
 async def _find_all(zk: Client, out: Output, path: str, operation: str) -> list[str]:

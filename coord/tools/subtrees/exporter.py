@@ -118,7 +118,7 @@ class Exporter:
         if ephemeral and not self._with_ephemerals:
             self.skipped_ephemerals += 1
             return []
-        self.hidden_acls += any(map(_is_hidden, acl))
+        self.hidden_acls += any(map(is_hidden, acl))
         return [Znode(path, data, tuple(acl), ttl_ms, container, ephemeral)]
 
 
@@ -130,5 +130,5 @@ def _is_system(server_path: str) -> bool:
     return f"{server_path}/".startswith(f"{SYSTEM}/")
 
 
-def _is_hidden(entry: ACL) -> bool:
+def is_hidden(entry: ACL) -> bool:
     return entry.id.scheme == "digest" and entry.id.id.rpartition(":")[2] == HIDDEN_HASH

@@ -119,7 +119,7 @@ class TemporaryAcls:
             acl, stat = await self._zk.get_acl(path)
         except NoAuth:  # the entry would have allowed the read
             return
-        final = [entry for entry in acl if not _is_temporary(entry)]
+        final = [entry for entry in acl if not is_temporary(entry)]
         if len(final) < len(acl):
             try:
                 await self._zk.set_acl(path, final, version=stat.aversion)
@@ -131,5 +131,5 @@ class TemporaryAcls:
                 self._out(Note(message))
 
 
-def _is_temporary(entry: ACL) -> bool:
+def is_temporary(entry: ACL) -> bool:
     return entry.id.scheme == "digest" and entry.id.id.startswith(f"{TEMPORARY_USER}:")

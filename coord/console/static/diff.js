@@ -27,3 +27,16 @@ export function diffLines(left, right) {
     }
     return marks;
 }
+
+/**
+ * Returns for each of `lines` the line that has replaced it in `others`, or "". `marks` and `otherMarks` are the
+ * results of `diffLines`.
+ */
+export function counterparts(lines, marks, others, otherMarks) {
+    let position = 0;
+    return lines.map((_, index) => {
+        if (marks[index]) return otherMarks[position] ? others[position++] : "";
+        while (otherMarks[position]) position++;
+        return others[position++];
+    });
+}

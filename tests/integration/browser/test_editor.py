@@ -178,3 +178,16 @@ def test_compressed_data_is_edited_as_text(page: Any, address: str, zk: Any, roo
     page.keyboard.press("Control+s")
     expect(page.locator(".text")).to_have_text("packed again")
     assert gzip.decompress(zk.get(root)[0]) == b"packed again"
+
+
+def test_a_difference_in_a_long_line_is_visible(page: Any, address: str, zk: Any, root: str) -> None:
+    start = "x" * 660
+    zk.set(root, f"same\n{start} first".encode())
+    edit(page, address, root).fill(f"added\nsame\n{start} mine")
+    zk.set(root, f"same\n{start} theirs".encode())
+    differences = [
+        re.compile(r"^… x{59} theirs$", re.MULTILINE),
+        "added",
+        re.compile(r"^… x{59} mine$", re.MULTILINE),
+    ]
+    expect(page.locator(".conflict .differs")).to_have_text(differences)

@@ -7,6 +7,7 @@ import { saveFile } from "../files.js";
 import { nameOf } from "../routes.js";
 import { dateTime, size } from "../format.js";
 import { fromBase64, textOf } from "./bytes.js";
+import { draftOf } from "./drafts.js";
 import { decompress } from "./gzip.js";
 import { sideBySide } from "./diff_view.js";
 
@@ -92,7 +93,7 @@ export function openVersions(path, znode, onEdit) {
                 oldText !== null &&
                 button("Edit this text", {
                     class: "button button-main",
-                    onclick: () => (dialog.close(), onEdit(oldText, version)),
+                    onclick: () => edit(oldText, version),
                 }),
         );
         comparison.replaceChildren(
@@ -101,6 +102,12 @@ export function openVersions(path, znode, onEdit) {
                 : sideBySide(name, oldText, znode ? "Current" : "Current (deleted)", currentText),
             tools,
         );
+    }
+
+    function edit(text, version) {
+        if (draftOf(path) && !confirm("Replace your unsaved changes with this text?")) return;
+        dialog.close();
+        onEdit(text, version);
     }
 
     search();

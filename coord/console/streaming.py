@@ -19,6 +19,7 @@ from coord import Watch
 from coord.console.errors import to_api_error
 from coord.internal.tasks import background_task
 from coord.tools.results import Note, Result
+from coord.tools.subtrees.importer import ImportResult
 from coord.web.disconnects import cancel_on_disconnect
 
 Emit = Callable[[dict[str, Any] | bytes], Awaitable[None]]
@@ -71,6 +72,8 @@ class Progress:
 
     def __init__(self) -> None:
         self.notes: list[str] = []
+        self.facts: dict[str, object] = {}
+        """What each report says besides the progress, such as the counts of a finished import."""
         self._label = ""
         self._total: int | None = None
         self._done = 0
@@ -79,6 +82,8 @@ class Progress:
     def __call__(self, result: Result) -> None:
         if isinstance(result, Note):
             self.notes.append(result.content)
+        elif isinstance(result, ImportResult):
+            self.facts["imported"] = result.json()
 
     @contextmanager
     def progress(self, label: str, total: int | None = None) -> Iterator[Callable[[int], object]]:
@@ -102,17 +107,31 @@ class Progress:
         with trio.move_on_after(REPORT_INTERVAL_SECONDS):
             await self._step_started.wait()
         self._step_started = trio.Event()
-        return {"doing": self._label, "done": self._done, "total": self._total}
+        return self.report()
+
+    def report(self) -> dict[str, object]:
+        return {"doing": self._label, "done": self._done, "total": self._total, **self.facts}
 
 
 @asynccontextmanager
 async def reporting_progress(emit: Emit) -> AsyncIterator[Progress]:
-    """Yield a `Progress`, and emit its state periodically while the block runs."""
+    """Yield a `Progress`, and emit its state periodically while the block runs. A last report follows, also
+    after an error, so that the browser can say how far the operation got."""
     progress = Progress()
 
     async def report() -> None:
         while True:
             await emit(await progress.next_report())
 
-    async with background_task(report):
-        yield progress
+    async def report_end() -> None:
+        last = progress.report()
+        if last["doing"]:
+            await emit(last)
+
+    try:
+        async with background_task(report):
+            yield progress
+    except Exception:
+        await report_end()
+        raise
+    await report_end()

@@ -6,11 +6,17 @@ import { icon } from "./icons.js";
 import { showModal } from "./modal.js";
 import { number } from "./format.js";
 
+const CONNECTION_ERRORS = ["unreachable", "connection_lost"]; // after these, the outcome of a request is unknown
+export const NOT_UNDONE = "Changes that were already made have not been undone.";
+
 /**
  * Opens a dialog. `action` describes its main button: {text, kind, isLong, run}. `run` may return a function, which
  * is called after the dialog has closed and can therefore navigate. If `run` throws, the dialog stays open and shows
  * the error. With `isLong`, `run` receives (onProgress, signal): `onProgress` displays {doing, done, total}, and
  * `signal` is aborted if the user clicks Stop.
+ *
+ * After an error or Stop, `action.onFailure(progress, isFinal)` returns sentences on what was done and how to
+ * finish, or null. `progress` is the last report, or {}. Unless `isFinal` is true, the server may have got further.
  */
 export function openDialog(title, content, action = null) {
     const errorText = element("p", { class: "form-error", role: "alert", hidden: true });
@@ -43,6 +49,7 @@ export function openDialog(title, content, action = null) {
         form,
     );
     let hasInput = false;
+    let lastProgress = {};
     let running = null; // the AbortController of the long action in progress
 
     function requestClose() {
@@ -56,6 +63,7 @@ export function openDialog(title, content, action = null) {
         if (!action || submitButton.hasAttribute("aria-disabled")) return;
         submitButton.setAttribute("aria-disabled", true); // `disabled` would remove the focus
         errorText.hidden = true;
+        lastProgress = {};
         if (action.isLong) beginLongAction();
         try {
             const next = await action.run(showProgress, running?.signal);
@@ -63,11 +71,25 @@ export function openDialog(title, content, action = null) {
             next?.();
         } catch (error) {
             errorText.hidden = false;
-            errorText.textContent =
-                error.name === "AbortError" ? "Stopped. Changes that were already made have not been undone." : error.message;
+            errorText.textContent = describeFailure(error);
         }
         endLongAction();
         submitButton.removeAttribute("aria-disabled");
+    }
+
+    function describeFailure(error) {
+        const isStopped = error.name === "AbortError";
+        const isFinal = !isStopped && !CONNECTION_ERRORS.includes(error.kind);
+        const onFailure = action.onFailure ?? (() => action.isLong && !isFinal && NOT_UNDONE);
+        const reason = isStopped ? "Stopped." : messageWithPath(error);
+        return [reason, onFailure(lastProgress, isFinal)].flat().filter(Boolean).join(" ");
+    }
+
+    /** A long action can fail at any znode of a subtree, so its error names a znode that the user has not entered. */
+    function messageWithPath({ message, details }) {
+        const path = action.isLong && details?.path;
+        const isEntered = [...form.querySelectorAll("input")].some(({ value }) => value === path);
+        return path && !isEntered && !message.includes(path) ? `${path}: ${message}` : message;
     }
 
     /** Ctrl-S and Ctrl-Enter submit the dialog, as they save elsewhere. A destructive action requires its button. */
@@ -75,7 +97,7 @@ export function openDialog(title, content, action = null) {
         const isSaving = (event.ctrlKey || event.metaKey) && ["s", "Enter"].includes(event.key);
         if (!isSaving) return;
         event.preventDefault();
-        if (action && action.kind !== "bad") form.requestSubmit();
+        if (submitButton && !submitButton.classList.contains("button-bad")) form.requestSubmit();
     }
 
     function beginLongAction() {
@@ -95,7 +117,9 @@ export function openDialog(title, content, action = null) {
         event.preventDefault();
     }
 
-    function showProgress({ doing, done, total }) {
+    function showProgress(report) {
+        const { doing, done, total } = report;
+        lastProgress = report;
         progress.hidden = false;
         if (total) Object.assign(bar, { max: total, value: done });
         else bar.removeAttribute("value");
@@ -106,6 +130,11 @@ export function openDialog(title, content, action = null) {
     showModal(dialog, requestClose);
     (form.querySelector("[autofocus]") ?? submitButton)?.focus();
     return dialog;
+}
+
+/** Changes the main button of an open dialog, whose action now does something else. */
+export function relabelAction(dialog, text, kind = "main") {
+    Object.assign(dialog.querySelector("[type=submit]"), { textContent: text, className: `button button-${kind}` });
 }
 
 /** Returns a form field with its label above it. */

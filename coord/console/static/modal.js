@@ -65,5 +65,18 @@ function filterClick(event) {
     if (event.type !== "pointerdown") event.preventDefault(); // also keeps the focus where it is
 }
 
+/**
+ * Lets a double click or a held Enter key act only once in a dialog. After the first action, a button may confirm
+ * something that the user has not read, or close the report of what was stopped.
+ */
+function filterRepetition(event) {
+    const isRepeatedClick = event.detail > 1 && event.target.closest(".dialog-foot");
+    const isHeldKey = event.repeat && event.key === "Enter" && event.target.closest("dialog :is(input, button)");
+    if (!isRepeatedClick && !isHeldKey) return;
+    event.stopImmediatePropagation();
+    event.preventDefault();
+}
+
+for (const type of ["click", "keydown"]) addEventListener(type, filterRepetition, true);
 for (const type of ["pointerdown", "mousedown", "click"]) addEventListener(type, filterClick, true);
 addEventListener("hashchange", () => navigationCount++);

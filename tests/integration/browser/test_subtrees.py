@@ -89,6 +89,8 @@ def test_a_subtree_is_exported_and_imported(
     with page.expect_file_chooser() as chooser:
         page.get_by_role("menuitem", name="Import").click()
     chooser.value.set_files(file)
+    expect(page.get_by_role("dialog").get_by_role("textbox")).to_have_value(tree)
+    page.get_by_role("dialog").get_by_role("textbox").fill(f"{root}/config")
     page.get_by_role("button", name="Import").click()
     expect(row(page, f"{root}/config")).to_have_attribute("aria-selected", "true")
     assert zk.get(f"{root}/config/key")[0] == bytes(range(256))

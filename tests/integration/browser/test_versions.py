@@ -7,10 +7,11 @@ from typing import Any
 
 from coord import blocking
 from tests.integration.browser.console_thread import console_in_thread, expect
+from tests.integration.browser.questions import Questions
 from tests.support.servers import Implementation, ServerProcess
 
 
-def test_an_earlier_version_comes_back(page: Any, tmp_path: Path) -> None:
+def test_an_earlier_version_comes_back(page: Any, tmp_path: Path, questions: Questions) -> None:
     with (
         ServerProcess(tmp_path, implementation=Implementation.COORD) as server,
         console_in_thread(server.hosts, writable=True, archives=[tmp_path / "data"]) as address,
@@ -31,6 +32,18 @@ def test_an_earlier_version_comes_back(page: Any, tmp_path: Path) -> None:
         page.keyboard.press("Control+s")
         expect(page.locator(".text")).to_have_text("a\nfirst")
         assert zk.get("/a")[0] == b"a\nfirst"
+
+        text = page.get_by_role("textbox", name="Data")
+        page.get_by_role("button", name="Edit").click()
+        text.fill("unsaved")
+        page.get_by_role("button", name="More").click()
+        page.get_by_role("menuitem", name="Earlier versions").click()
+        page.get_by_role("option", name="version 1").click()
+        for answer, expected in ((False, "unsaved"), (True, "a\nsecond")):
+            questions.answer = answer
+            page.get_by_role("button", name="Edit this text").click()
+            expect(text).to_have_value(expected)
+        assert questions.asked == ["Replace your unsaved changes with this text?"] * 2
 
         page.goto(f"{address}#/tree/gone")
         page.get_by_role("button", name="Earlier versions").click()

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 import httpx2
 import pytest
-import trio
 
 import coord
+from coord.console.copies import copy
+from coord.console.deletions import Copy, Deletion
 from coord.console.errors import ApiError
+from coord.console.listings import list_subtrees
 from coord.console.streaming import Progress
-from coord.console.subtrees import copy
+from coord.tools.subtrees.export_format import FORMATS, Format, Writer
 from tests.support.exports import READ_ONLY, export_with_one_child
+
+MOVE: dict[str, Any] = {"path": "/a", "to": "/x", "move": True}
 
 
 async def work(page: httpx2.AsyncClient, method: str, path: str, **options: Any) -> dict[str, Any]:
@@ -22,6 +27,14 @@ async def work(page: httpx2.AsyncClient, method: str, path: str, **options: Any)
     answer = await page.request(method, path, **options)
     found: dict[str, Any] = json.loads(answer.text.splitlines()[-1])
     return found
+
+
+async def transfer(page: httpx2.AsyncClient, **fields: Any) -> dict[str, Any]:
+    """Copy or move a subtree with the requests that the page sends, and return the last line."""
+    last = await work(page, "POST", "api/copy", json=fields)
+    if fields.get("move") and "end" in last:
+        return await work(page, "DELETE", "api/originals", json=fields)
+    return last
 
 
 async def paths(zk: coord.Client, path: str) -> list[str]:
@@ -42,14 +55,14 @@ async def test_copy_duplicates_a_subtree(page: httpx2.AsyncClient, zk: coord.Cli
     assert await paths(zk, "/x") == ["/x", "/x/b", "/x/b/c", "/x/d"]
     assert (await zk.get("/x/b/c"))[0] == b"/a/b/c"
     again = await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x"})
-    assert again["error"]["kind"] == "node_exists"
+    assert again["error"]["kind"] == "target_exists"
     inside = await work(page, "POST", "api/copy", json={"path": "/a", "to": "/a/b/new"})
     assert inside["error"]["message"] == "to: expected a path outside /a"
 
 
 async def test_move_deletes_the_original(page: httpx2.AsyncClient, zk: coord.Client) -> None:
     await fill(zk)
-    assert await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x", "move": True}) == {"end": []}
+    assert await transfer(page, **MOVE) == {"end": []}
     assert await paths(zk, "/x") == ["/x", "/x/b", "/x/b/c", "/x/d"]
     assert await zk.exists("/a") is None
 
@@ -89,14 +102,41 @@ async def test_export_and_import(page: httpx2.AsyncClient, zk: coord.Client) -> 
     assert await zk.exists("/y") is None
 
 
+async def preview(page: httpx2.AsyncClient, *roots: str) -> dict[str, Any]:
+    found: dict[str, Any] = (await page.post("api/below", json={"paths": roots})).json()
+    return found
+
+
 async def test_some_children_are_deleted(page: httpx2.AsyncClient, zk: coord.Client) -> None:
-    for path in ("/a/1/x", "/a/2", "/a/3/y/z"):
+    for path in ("/a/1/x", "/a/2", "/a/3/y/old"):
         await zk.create(path, make_parents=True)
-    change = {"path": "/a", "names": ["1", "3", "gone"], "below": 2}
-    refused = await work(page, "DELETE", "api/children", json=change)
-    assert refused["error"]["message"] == "the subtree has grown from 2 to 3 descendants"
-    assert await work(page, "DELETE", "api/children", json={**change, "below": 3}) == {"end": []}
+    shown = await preview(page, "/a/1", "/a/3", "/a/gone")
+    await zk.delete("/a/3/y/old")
+    await zk.create("/a/3/y/new")
+    change = {"path": "/a", "names": ["1", "3", "gone"], "zxid": shown["zxid"]}
+    refused = (await work(page, "DELETE", "api/children", json=change))["error"]
+    assert "nothing was deleted, because another client has created /a/3/y/new" in refused["message"]
+    assert refused["preview"]["below"] == shown["below"] == 3
+    await zk.set("/a/1/x", b"new data is no obstacle")
+    change["zxid"] = refused["preview"]["zxid"]
+    assert await work(page, "DELETE", "api/children", json=change) == {"end": []}
     assert await paths(zk, "/a") == ["/a", "/a/2"]
+
+
+async def test_a_deletion_warns_of_a_holder_beyond_its_preview(
+    page: httpx2.AsyncClient, zk: coord.Client
+) -> None:
+    async with zk.transaction() as transaction:
+        transaction.create("/a")
+        for number in range(2100):
+            transaction.create(f"/a/{number}")
+        transaction.create("/a/999/holder", ephemeral=True)
+    change = {"path": "/a", "zxid": (await preview(page, "/a"))["zxid"], "ephemerals": 0}
+    refused = await work(page, "DELETE", "api/znode", json=change)
+    assert refused["error"]["preview"]["ephemerals"] == {"paths": ["/a/999/holder"], "total": 1}
+    assert await zk.count_descendants("/a") == 2101
+    assert await work(page, "DELETE", "api/znode", json={**change, "ephemerals": 1}) == {"end": []}
+    assert await zk.exists("/a") is None
 
 
 async def test_an_acl_is_set_recursively(page: httpx2.AsyncClient, zk: coord.Client) -> None:
@@ -114,7 +154,7 @@ async def test_a_copy_continues_the_sequence(page: httpx2.AsyncClient, zk: coord
     names = [await zk.create("/a/item-", sequential=True) for _ in range(4)]
     for name in names[:3]:
         await zk.delete(name)
-    assert await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x", "move": move}) == {"end": []}
+    assert await transfer(page, path="/a", to="/x", move=move) == {"end": []}
     assert await zk.create("/x/item-", sequential=True) == "/x/item-0000000004"
 
 
@@ -150,7 +190,7 @@ async def test_the_owner_moves_a_private_subtree(page: httpx2.AsyncClient, zk: c
     for path in ("/a", "/a/b"):
         await zk.create(path, acl=coord.CREATOR_ACL)
     await page.post("api/login", json={"user": "ann", "password": "secret"})
-    assert await work(page, "POST", "api/copy", json={"path": "/a", "to": "/x", "move": True}) == {"end": []}
+    assert await transfer(page, **MOVE) == {"end": []}
     assert await paths(zk, "/x") == ["/x", "/x/b"]
     assert await zk.exists("/a") is None
 
@@ -165,19 +205,84 @@ async def protect_leaf(zk: coord.Client) -> None:
     await zk.set_acl("/a/b", coord.READ_ACL)
 
 
-@pytest.mark.parametrize(("change", "reason"), [(recreate_leaf, "changed"), (protect_leaf, "permission")])
-async def test_a_move_says_why_it_has_kept_an_original(
-    zk: coord.Client, change: Callable[[coord.Client], Awaitable[None]], reason: str
-) -> None:
-    async def change_during_the_copy() -> None:
-        while (await progress.next_report())["doing"] != "importing":
-            pass
-        await change(zk)
+Change = Callable[[coord.Client], Awaitable[object]]
 
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (recreate_leaf, "another client has changed /a/b/c"),
+        (protect_leaf, "another client has changed /a/b"),
+        (lambda zk: zk.set("/a/b/c", b"new"), "another client has changed /a/b/c"),
+        (lambda zk: zk.create("/a/b/c/new"), "another client has created a child of /a/b/c"),
+        (lambda zk: zk.set("/x/b/c", b"new"), "another client has changed /x/b/c"),
+        (lambda zk: zk.delete("/x/b/c"), "another client has changed /x/b/c"),
+    ],
+)
+async def test_a_move_says_why_it_has_kept_an_original(zk: coord.Client, change: Change, reason: str) -> None:
     await fill(zk)
-    progress = Progress()
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(change_during_the_copy)
-        with pytest.raises(ApiError, match=f"the copy is complete, but .*{reason}"):
-            await copy(zk, {"path": "/a", "to": "/x", "move": True}, progress)
+    await copy(zk, MOVE, Progress(), secret=b"")
+    originals = await list_subtrees(zk, ["/a"], "move")
+    copies = {path: Copy(f"/x{path[2:]}", 0) for path in originals}
+    await change(zk)
+    with pytest.raises(ApiError, match=reason):
+        await Deletion(zk, originals, copies).run(Progress())
     assert await zk.exists("/a/b/c") is not None
+
+
+async def test_a_repeated_move_completes_both_halves(page: httpx2.AsyncClient, zk: coord.Client) -> None:
+    await fill(zk)
+    await work(page, "POST", "api/copy", json=MOVE)
+    await zk.delete("/a/d")
+    await zk.delete("/x/b/c")
+    refused = await work(page, "DELETE", "api/originals", json=MOVE)
+    assert refused["error"]["message"] == "/a/b/c has no copy at /x/b/c"
+    assert await transfer(page, **MOVE, resume=True) == {"end": []}
+    assert await paths(zk, "/x") == ["/x", "/x/b", "/x/b/c", "/x/d"]
+    assert await zk.exists("/a") is None
+
+
+@pytest.mark.parametrize(
+    ("change", "difference"), [(lambda zk: zk.set("/x/b", b"theirs"), "data"), (protect_leaf, "ACLs")]
+)
+@pytest.mark.parametrize(("method", "url"), [("POST", "api/copy"), ("DELETE", "api/originals")])
+async def test_a_repeated_move_stops_at_a_difference(
+    page: httpx2.AsyncClient, zk: coord.Client, change: Change, difference: str, method: str, url: str
+) -> None:
+    await fill(zk)
+    await work(page, "POST", "api/copy", json=MOVE)
+    await zk.delete("/x/d")
+    await change(zk)
+    before = await list_subtrees(zk, ["/a", "/x"], "ls")
+    refused = await work(page, method, url, json={"path": "/a", "to": "/x", "resume": True})
+    assert f"/a/b and /x/b have different {difference}" in refused["error"]["message"]
+    assert await list_subtrees(zk, ["/a", "/x"], "ls") == before
+
+
+async def test_a_move_is_not_resumed_at_an_ancestor(page: httpx2.AsyncClient, zk: coord.Client) -> None:
+    await zk.create("/a/a/a", make_parents=True)
+    refused = await transfer(page, path="/a/a", to="/a", move=True, resume=True)
+    assert refused["error"]["kind"] == "node_exists"
+
+
+async def test_a_copy_is_resumed_below_a_read_only_parent(page: httpx2.AsyncClient, zk: coord.Client) -> None:
+    await work(page, "POST", "api/import?path=/a&on_conflict=fail", content=export_with_one_child(READ_ONLY))
+    broken = export_with_one_child(READ_ONLY, is_valid=False)
+    await work(page, "POST", "api/import?path=/x&on_conflict=fail", content=broken)  # as an interrupted copy
+    assert await transfer(page, path="/a", to="/x", resume=True) == {"end": []}
+    assert await zk.children("/x") == ["child"]
+    assert (await zk.get_acl("/x"))[0] == list(coord.READ_ACL)
+
+
+async def test_a_built_in_znode_is_not_deleted_or_moved(page: httpx2.AsyncClient, zk: coord.Client) -> None:
+    await zk.create("/zookeeper/quota/kept")
+    deletion = await work(page, "DELETE", "api/znode", json={"path": "/zookeeper", "zxid": 2**62})
+    for refused in (deletion, await transfer(page, path="/zookeeper", to="/x", move=True)):
+        assert refused["error"]["message"] == "the server's own znode cannot be deleted"
+    assert await zk.children("/zookeeper/quota") == ["kept"]
+
+
+@pytest.mark.parametrize("form", FORMATS)
+async def test_the_header_has_the_exported_path(page: httpx2.AsyncClient, form: Format) -> None:
+    start = base64.b64encode(Writer(form, "/db1:5432").header() + b"{").decode()
+    assert (await page.post("api/header", json={"data": start})).json() == {"path": "/db1:5432"}

@@ -1,5 +1,7 @@
 // Unsaved edits, by path. A draft is restored when the user returns to its znode.
 
+import { join } from "../routes.js";
+
 const drafts = new Map(); // path -> {base, text}; `base` is the response of /api/znode that the edit started from
 
 addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefault());
@@ -16,11 +18,15 @@ export function dropDraft(path) {
     drafts.delete(path);
 }
 
+/** Returns the paths in the subtree at `root` that have a draft. */
+export function draftsIn(root) {
+    return [...drafts.keys()].filter((path) => `${path}/`.startsWith(join(root, "")));
+}
+
 /** Moves the drafts of a subtree that was moved. */
 export function moveDrafts(from, to) {
-    for (const [path, draft] of [...drafts]) {
-        if (!`${path}/`.startsWith(`${from}/`)) continue;
+    for (const path of draftsIn(from)) {
+        drafts.set(to + path.slice(from.length), drafts.get(path));
         drafts.delete(path);
-        drafts.set(to + path.slice(from.length), draft);
     }
 }

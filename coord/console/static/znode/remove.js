@@ -1,34 +1,29 @@
-// The confirmation dialogs for deleting znodes, which list what will be deleted.
+// The confirmation dialogs for deleting znodes, which list what will be deleted. The server deletes nothing that was
+// created after a dialog's preview. It sends a new preview instead, which the user has to confirm.
 
 import { read, send, runLongWrite } from "../api.js";
 import { goTo, join, nameOf, parentOf, currentRoute } from "../routes.js";
-import { openDialog } from "../dialog.js";
+import { NOT_UNDONE, openDialog, relabelAction } from "../dialog.js";
 import { element } from "../dom.js";
 import { beforeOpening } from "../modal.js";
 import { notice } from "../notices.js";
 import { count, number } from "../format.js";
+import { describeCount, draftWarning, ephemeralWarning } from "./consequences.js";
 
 const NAMES_SHOWN = 8;
 
-export async function openRemove({ path, stat }) {
-    const [below, { children }] = stat.children
-        ? await beforeOpening(Promise.all([countBelow([path]), read("children", { path, count: NAMES_SHOWN })]))
-        : [0, { children: [] }];
-    const content = [
-        element(
-            "p",
-            {},
-            element("strong", { class: "mono" }, path),
-            stat.children ? ` and ${describeDescendants(below)} will be deleted.` : " will be deleted.",
-        ),
-        deletionList(
-            path,
-            children.map(({ name, stat }) => [name, stat?.children]),
-            stat.children,
-        ),
-    ];
-    openConfirmation(`Delete ${nameOf(path)}`, content, below, 1, async (onProgress, signal) => {
-        const fields = { path, version: stat.version, czxid: stat.czxid, below: below ?? -1 };
+export function openRemove({ path, stat }) {
+    async function describe({ below }) {
+        const { children, total } = await read("children", { path, count: NAMES_SHOWN });
+        const rows = children.map(({ name, stat }) => [name, stat?.children]);
+        return [
+            element("p", {}, element("strong", { class: "mono" }, path), describeRest(below)),
+            deletionList(path, rows, total),
+        ];
+    }
+
+    return openConfirmation(`Delete ${nameOf(path)}`, [path], describe, async (confirmed, onProgress, signal) => {
+        const fields = { ...confirmed, path, version: stat.children ? -1 : stat.version, czxid: stat.czxid };
         await runLongWrite("DELETE", "znode", fields, onProgress, signal);
         notice(`Deleted ${path}`);
         // The user may have navigated away in the meantime.
@@ -38,47 +33,72 @@ export async function openRemove({ path, stat }) {
 }
 
 /** Deletes some of a znode's children. `done` is called after they have been deleted. */
-export async function openRemoveChildren(path, names, done) {
+export function openRemoveChildren(path, names, done) {
     const paths = names.map((name) => join(path, name));
-    const [below, { stat }] = await beforeOpening(Promise.all([countBelow(paths), read("children", { path, count: 0 })]));
-    const subject = `${count(names.length, "child", "children")} of `;
-    const rest = below === 0 ? " will be deleted." : ` and ${describeDescendants(below)} will be deleted.`;
-    const content = [
-        element("p", {}, subject, element("strong", { class: "mono" }, path), rest),
-        deletionList(
-            path,
-            names.slice(0, NAMES_SHOWN).map((name) => [name]),
-            names.length,
-        ),
+    const subject = count(names.length, "child", "children");
+    const rows = names.slice(0, NAMES_SHOWN).map((name) => [name]);
+    const describe = ({ below }) => [
+        element("p", {}, `${subject} of `, element("strong", { class: "mono" }, path), describeRest(below)),
+        deletionList(path, rows, names.length),
     ];
-    openConfirmation(
-        `Delete ${count(names.length, "child", "children")}`,
-        content,
-        below,
-        names.length,
-        async (onProgress, signal) => {
-            const fields = { path, names, pzxid: stat.pzxid, below: below ?? -1 };
-            await runLongWrite("DELETE", "children", fields, onProgress, signal);
-            done();
-            notice(`Deleted ${count(names.length, "znode")}${below ? `, and ${describeDescendants(below)}` : ""}`);
-        },
-    );
-}
-
-function openConfirmation(title, content, below, selectedCount, run) {
-    const all = below === null ? "Delete all" : `Delete ${count(below + selectedCount, "znode")}`;
-    const undone = element("p", { class: "soft" }, "This cannot be undone.");
-    openDialog(title, [content, undone], {
-        text: below + selectedCount === 1 ? "Delete znode" : all,
-        kind: "bad",
-        isLong: true,
-        run,
+    return openConfirmation(`Delete ${subject}`, paths, describe, async (confirmed, onProgress, signal) => {
+        await runLongWrite("DELETE", "children", { ...confirmed, path, names }, onProgress, signal);
+        done();
+        const { below } = confirmed;
+        notice(`Deleted ${count(names.length, "znode")}${below ? `, and ${describeDescendants(below)}` : ""}`);
     });
 }
 
-/** Returns the total number of descendants, or null if the server cannot count them. */
-async function countBelow(paths) {
-    return (await send("POST", "below", { paths })).below;
+/**
+ * Asks before the subtrees at `paths` are deleted. `describe` returns the elements that show a preview. `remove` is
+ * the dialog's long action, whose additional first argument has the request's fields for the confirmed preview.
+ */
+async function openConfirmation(title, paths, describe, remove) {
+    const content = element("div", { class: "dialog-part" });
+    let preview = null;
+
+    async function show(latest) {
+        const parts = [
+            ...(await describe(latest)),
+            ephemeralWarning(
+                latest.ephemerals,
+                "A program that holds a lock or leads here loses that role, and another one can take over while it " +
+                    "is still running. Make sure that the owners have exited.",
+            ),
+            draftWarning(paths, "They stay as drafts in this tab."),
+            element("p", { class: "soft" }, "This cannot be undone."),
+        ];
+        content.replaceChildren(...parts.filter(Boolean));
+        preview = latest;
+    }
+
+    function buttonText() {
+        if (preview.below === null) return "Delete all";
+        const total = preview.below + paths.length;
+        return total === 1 ? "Delete znode" : `Delete ${count(total, "znode")}`;
+    }
+
+    async function run(onProgress, signal) {
+        try {
+            return await remove({ ...preview, ephemerals: preview.ephemerals.total }, onProgress, signal);
+        } catch (error) {
+            if (error.kind === "unconfirmed") await show(error.details.preview);
+            relabelAction(dialog, buttonText(), "bad");
+            throw error;
+        }
+    }
+
+    await beforeOpening(send("POST", "below", { paths }).then(show));
+    const dialog = openDialog(title, content, { text: buttonText(), kind: "bad", isLong: true, run, onFailure });
+}
+
+function onFailure(progress, isFinal) {
+    if (isFinal && !(progress.doing === "deleting" && progress.done > 0)) return null;
+    return [NOT_UNDONE, describeCount(progress, "deleting", "deleted"), "To delete the rest, confirm again."];
+}
+
+function describeRest(below) {
+    return below === 0 ? " will be deleted." : ` and ${describeDescendants(below)} will be deleted.`;
 }
 
 function describeDescendants(below) {

@@ -1,45 +1,18 @@
-// The dialogs that copy, move, export and import a subtree.
+// The dialogs that export and import a subtree.
 
-import { download, runLongWrite } from "../api.js";
-import { goTo, join, nameOf } from "../routes.js";
-import { field, openDialog } from "../dialog.js";
+import { download, runLongWrite, send } from "../api.js";
+import { goTo, nameOf } from "../routes.js";
+import { field, openDialog, relabelAction } from "../dialog.js";
 import { element } from "../dom.js";
 import { chooseFile, saveFile } from "../files.js";
 import { beforeOpening } from "../modal.js";
 import { notice } from "../notices.js";
+import { pathList } from "../partial.js";
 import { count, size } from "../format.js";
-import { moveDrafts } from "./drafts.js";
+import { toBase64 } from "./bytes.js";
+import { describeCount, describeTemporaryAcls, draftWarning, ephemeralWarning, hasWritten } from "./consequences.js";
 
-/** Copies a subtree to another path, or moves it there. The first argument is the response of /api/znode. */
-export function openCopy({ path, stat }, isMove) {
-    const to = element("input", {
-        autofocus: true,
-        autocapitalize: "off",
-        autocomplete: "off",
-        spellcheck: "false",
-    });
-    to.value = isMove ? path : `${path}-copy`;
-    const hint = isMove
-        ? "The whole subtree is moved. Applications that use the old path are not redirected."
-        : "The whole subtree is copied with its ACLs.";
-    openDialog(
-        isMove ? "Move or rename" : "Copy",
-        [element("p", { class: "mono" }, path), field("New path", to, hint)],
-        {
-            text: isMove ? "Move" : "Copy",
-            isLong: true,
-            run: async (onProgress, signal) => {
-                if (to.value === path) throw new Error("The new path must differ from the current one.");
-                const body = { path, to: to.value, move: isMove, czxid: stat.czxid };
-                const notes = await runLongWrite("POST", "copy", body, onProgress, signal);
-                if (isMove) moveDrafts(path, to.value);
-                notice([`${isMove ? "Moved" : "Copied"} to ${to.value}`, ...notes].join("; "));
-                return () => goTo("tree", to.value);
-            },
-        },
-    );
-    to.setSelectionRange(to.value.lastIndexOf("/") + 1, to.value.length);
-}
+const HEADER_BYTES_MAX = 64 * 1024;
 
 export function openExport(path) {
     const content = [
@@ -60,6 +33,7 @@ export function openExport(path) {
     const dialog = openDialog("Export", content, {
         text: "Export",
         isLong: true,
+        onFailure: () => "No file was saved.",
         run: async (onProgress, signal) => {
             const { file, ephemerals, hidden } = await download(path, onProgress, signal);
             const name = `${path === "/" ? "root" : nameOf(path)}.jsonl`;
@@ -78,38 +52,96 @@ export function openExport(path) {
     dialog.querySelector("form").requestSubmit(); // the dialog has no inputs, so start immediately
 }
 
-export async function openImport(parent) {
+export async function openImport() {
     const file = await beforeOpening(chooseFile());
     const name = element("input", {
         autofocus: true,
         autocapitalize: "off",
         autocomplete: "off",
         spellcheck: "false",
+        oninput: () => showPreview(null),
     });
-    name.value = join(parent, file.name.replace(/( \(\d+\))?\.\w+$/, ""));
+    name.value = (await beforeOpening(exportedPath(file))) ?? "";
     const conflict = element(
         "select",
-        {},
+        { oninput: () => showPreview(null) },
         element("option", { value: "fail" }, "Import nothing"),
         element("option", { value: "skip" }, "Skip it"),
         element("option", { value: "replace" }, "Replace its data and ACL"),
     );
-    openDialog(
+    const replacements = element("div", { class: "dialog-part" });
+    let preview = null; // the existing znodes that the dialog shows, which the next click replaces
+    let fields = null; // the arguments of the latest attempt
+    const dialog = openDialog(
         "Import",
         [
             element("p", {}, `${file.name}, ${size(file.size)}`),
-            field("Path", name),
+            field("Path", name, "The default is the path that was exported."),
             field("If a znode exists", conflict),
+            replacements,
         ],
         {
             text: "Import",
             isLong: true,
-            run: async (onProgress, signal) => {
-                const fields = { path: name.value, on_conflict: conflict.value };
-                const notes = await runLongWrite("POST", "import", file, onProgress, signal, fields);
-                notice([`Imported to ${name.value}`, ...notes].join("; "));
-                return () => goTo("tree", name.value);
-            },
+            run,
+            onFailure: (progress, isFinal) => describeImport(fields, progress, isFinal),
         },
     );
+
+    async function run(onProgress, signal) {
+        fields = { path: name.value, on_conflict: conflict.value, zxid: preview?.zxid ?? -1 };
+        let imported = null;
+        const onReport = (report) => {
+            imported = report.imported;
+            onProgress(report);
+        };
+        try {
+            const notes = await runLongWrite("POST", "import", file, onReport, signal, fields);
+            notice([describeResult(imported), ...notes].join("; "));
+        } catch (error) {
+            const isCurrent = fields.path === name.value && fields.on_conflict === conflict.value;
+            if (error.kind === "unconfirmed" && isCurrent) showPreview(error.details.preview);
+            throw error;
+        }
+        return () => goTo("tree", fields.path);
+    }
+
+    function showPreview(latest) {
+        preview = latest;
+        replacements.replaceChildren(...(preview ? describeReplacements(name.value, preview) : []));
+        if (preview) relabelAction(dialog, `Import and replace ${count(preview.existing.total, "znode")}`, "bad");
+        else relabelAction(dialog, "Import");
+    }
+}
+
+/** Returns the path in the header of an export, or null for any other file. */
+async function exportedPath(file) {
+    const start = new Uint8Array(await file.slice(0, HEADER_BYTES_MAX).arrayBuffer());
+    return (await send("POST", "header", { data: toBase64(start) })).path;
+}
+
+function describeReplacements(path, { existing, ephemerals }) {
+    return [
+        element("p", {}, `The data and ACL of ${pathList(existing)} will be replaced. This cannot be undone.`),
+        ephemeralWarning(ephemerals, "Their owners are not told that their data was replaced."),
+        draftWarning([path], "They stay as drafts in this tab."),
+    ].filter(Boolean);
+}
+
+function describeResult({ path, created, replaced, skipped }) {
+    const existing = count(skipped, "existing znode was", "existing znodes were");
+    if (created + replaced === 0) return `No znode was imported to ${path}: ${existing} skipped`;
+    const outcomes = Object.entries({ created, replaced, skipped }).filter(([, znodes]) => znodes > 0);
+    const counts = outcomes.map(([outcome, znodes]) => `${count(znodes, "znode")} ${outcome}`);
+    return `Imported to ${path}: ${counts.join(", ")}`;
+}
+
+function describeImport({ path, on_conflict }, progress, isFinal) {
+    if (isFinal && !hasWritten(progress)) return null;
+    return [
+        describeCount(progress, "importing", "imported"),
+        `The file has all the data, and ${path} may be incomplete.`,
+        on_conflict === "fail" ? "To finish, choose “Skip it” and import again." : "To finish, import again.",
+        describeTemporaryAcls(progress),
+    ];
 }

@@ -21,7 +21,8 @@ import { statCard, summary } from "./stat.js";
 import { heading } from "./heading.js";
 import { readZnode } from "./gzip.js";
 import { openRemove } from "./remove.js";
-import { openCopy, openExport, openImport } from "./subtrees.js";
+import { openCopy } from "./copy.js";
+import { openExport, openImport } from "./subtrees.js";
 import { permissionDenied, readError } from "./read_errors.js";
 import { openUpload } from "./upload.js";
 import { openVersions } from "./versions.js";
@@ -183,6 +184,7 @@ export class ZnodeView {
     actions() {
         const { path, writable } = this;
         const isRoot = path === "/";
+        const isDeletable = this.isDeletable();
         return [
             writable &&
                 button(
@@ -190,14 +192,14 @@ export class ZnodeView {
                     { title: "Create a child znode", onclick: () => openCreate(path, this.user) },
                     icon("plus"),
                 ),
-            writable && button("Delete", { disabled: isRoot, onclick: () => this.remove() }, icon("trash")),
+            writable && button("Delete", { disabled: !isDeletable, onclick: () => this.remove() }, icon("trash")),
             menu("More", [
                 writable && !isRoot && ["Copy …", () => openCopy(this.znode, false)],
-                writable && !isRoot && ["Move or rename …", () => openCopy(this.znode, true)],
+                writable && isDeletable && ["Move or rename …", () => openCopy(this.znode, true)],
                 writable && this.znode.acl && ["Change the ACL …", () => this.editAcl()],
                 this.hasArchive && ["Earlier versions …", () => this.openVersions()],
                 ["Export", () => openExport(path)],
-                writable && ["Import …", () => openImport(path).catch(reportError)],
+                writable && ["Import …", () => openImport().catch(reportError)],
             ]),
         ];
     }
@@ -205,7 +207,11 @@ export class ZnodeView {
     /** Deletes the selected children or, if none is selected, the znode itself. */
     remove() {
         if (this.children?.selected.size) this.children.remove();
-        else if (this.path !== "/") openRemove(this.znode).catch(reportError);
+        else if (this.isDeletable()) openRemove(this.znode).catch(reportError);
+    }
+
+    isDeletable() {
+        return this.path !== "/" && !this.znode.is_built_in;
     }
 
     editAcl() {
@@ -217,8 +223,8 @@ export class ZnodeView {
         const editVersion = (text, { acl }) => {
             // A deleted znode is recreated with its former ACL.
             keepDraft(path, { base: znode ?? { data: "", acl, stat: { session: null } }, text });
-            if (this.path === path && !this.editor)
-                this.edit("", this.parts?.data ?? this.container.lastElementChild);
+            if (this.path === path)
+                this.edit("", this.editor?.card ?? this.parts?.data ?? this.container.lastElementChild);
         };
         openVersions(path, znode, this.writable && editVersion);
     }

@@ -1,0 +1,109 @@
+// The dialog that copies or moves a subtree. A move is a copy followed by a second request, which deletes the
+// originals. After any interruption, the dialog therefore knows which path has all the data.
+
+import { runLongWrite } from "../api.js";
+import { goTo } from "../routes.js";
+import { field, openDialog, relabelAction } from "../dialog.js";
+import { element } from "../dom.js";
+import { notice } from "../notices.js";
+import { describeCount, describeTemporaryAcls, draftWarning, hasWritten } from "./consequences.js";
+import { moveDrafts } from "./drafts.js";
+
+const DELETING = "deleting the originals";
+
+/** Copies a subtree to another path, or moves it there. The first argument is the response of /api/znode. */
+export function openCopy({ path, stat }, isMove) {
+    const verb = isMove ? "Move" : "Copy";
+    const resumeText = `${verb} the rest`;
+    const to = element("input", {
+        autofocus: true,
+        autocapitalize: "off",
+        autocomplete: "off",
+        spellcheck: "false",
+        oninput: updateButton,
+    });
+    to.value = isMove ? path : `${path}-copy`;
+    const hint = isMove
+        ? "The whole subtree is moved, unless it has ephemeral znodes. " +
+          "Applications that use the old path are not redirected."
+        : "The whole subtree is copied with its ACLs.";
+    let attempt = null; // the latest one: {target, resumes, isCopied, isTargetFound}
+    let unfinished = null; // the target that the dialog offers to complete
+    let foundTarget = null; // a target that existed before, possibly from a move that has deleted originals
+    let movedTo = null; // the target for which an interrupted attempt may have deleted originals
+    const dialog = openDialog(
+        isMove ? "Move or rename" : "Copy",
+        [
+            element("p", { class: "mono" }, path),
+            field("New path", to, hint),
+            isMove && draftWarning([path], "They move with their znodes, and stay unsaved."),
+        ],
+        { text: verb, isLong: true, run, onFailure },
+    );
+    to.setSelectionRange(to.value.lastIndexOf("/") + 1, to.value.length);
+
+    async function run(onProgress, signal) {
+        const target = to.value;
+        attempt = { target, resumes: target === unfinished, isCopied: false, isTargetFound: false };
+        if (target === path) throw new Error("The new path must differ from the current one.");
+        const body = { path, to: target, move: isMove, czxid: stat.czxid, resume: attempt.resumes };
+        let notes = [];
+        try {
+            notes = await runLongWrite("POST", "copy", body, onProgress, signal);
+            attempt.isCopied = true;
+            if (isMove) await runLongWrite("DELETE", "originals", body, onProgress, signal);
+        } catch (error) {
+            attempt.isTargetFound = error.kind === "target_exists";
+            const wasFinished = target === movedTo && error.kind === "no_node" && error.details.path === path;
+            if (!wasFinished) throw error; // Stop can come too late
+        }
+        if (isMove) moveDrafts(path, target);
+        notice([`${isMove ? "Moved" : "Copied"} to ${target}`, ...notes].join("; "));
+        return () => goTo("tree", target);
+    }
+
+    function onFailure(progress, isFinal) {
+        const { target, resumes, isCopied, isTargetFound } = attempt;
+        if (isTargetFound) return offerExistingTarget(target);
+        if (isFinal && !resumes && !isCopied && !hasWritten(progress)) return null;
+        if (isCopied || progress.doing) offerToResume(target); // the server has accepted the target
+        const finish = `To finish, click “${unfinished === target ? resumeText : verb}”.`;
+        const isDeleting = isCopied && (!isFinal || (progress.doing === DELETING && progress.done > 0));
+        if (!isDeleting) {
+            const mayKeepEntries = !isCopied && (!isFinal || hasWritten(progress));
+            const entries = mayKeepEntries && describeTemporaryAcls(progress);
+            return [describeCount(progress, "importing", "copied"), describeSource(target), finish, entries];
+        }
+        movedTo = target;
+        return [
+            `Do not delete ${target}: it has all the data, except for later changes by other clients to ${path}.`,
+            describeCount(progress, DELETING, `deleted from ${path}`) ?? "Some originals may have been deleted.",
+            finish,
+        ];
+    }
+
+    /** Says where the data is, if the latest attempt has deleted nothing. */
+    function describeSource(target) {
+        if (isMove && (movedTo !== null || target === foundTarget))
+            return `Delete neither ${path} nor ${target}: each may have data that the other lacks.`;
+        return `Nothing was deleted, so ${path} has all the data. The copy at ${target} may be incomplete.`;
+    }
+
+    function offerExistingTarget(target) {
+        foundTarget = target;
+        offerToResume(target);
+        return [
+            "If an interrupted move has left it, do not delete it: it may have the only copy of some znodes.",
+            `Choose another path, or click “${resumeText}”, which adds the missing znodes and overwrites nothing.`,
+        ];
+    }
+
+    function offerToResume(target) {
+        unfinished = target;
+        updateButton();
+    }
+
+    function updateButton() {
+        relabelAction(dialog, to.value === unfinished ? resumeText : verb);
+    }
+}

@@ -27,7 +27,7 @@ from starlette.routing import Route
 
 import coord
 from coord import Client, TlsSettings
-from coord.console import subtrees, writes
+from coord.console import copies, deletions, writes
 from coord.console.arguments import read_json_body
 from coord.console.clients import ClientPool, Credentials, Logins
 from coord.console.cluster_search import ClusterSearch
@@ -43,10 +43,10 @@ from coord.console.recipe_views import (
 )
 from coord.console.search import search
 from coord.console.security import SecurityMiddleware
-from coord.console.subtrees import export, import_endpoint
+from coord.console.subtrees import export, import_endpoint, read_header
 from coord.console.writes import set_acl_endpoint
 from coord.console.znode_history import history_endpoint
-from coord.console.znodes import ChildListCache, count_descendants, read_children, read_table, read_znode
+from coord.console.znodes import ChildListCache, read_children, read_table, read_znode
 from coord.internal.tasks import background_task
 
 INDEX_PAGE: Final = "index.html"
@@ -166,7 +166,7 @@ def _read_routes(console: Console) -> list[Route]:
     async def descendants(request: Request) -> dict[str, Any]:
         fields = await read_json_body(request)  # many paths would not fit into a URL
         async with console.clients.use(console.credentials_of(request)) as zk:
-            return await count_descendants(zk, fields)
+            return await deletions.preview_deletion(zk, fields)
 
     return [
         Route("/api/live", live.stream),
@@ -192,9 +192,11 @@ def _write_routes(console: Console) -> list[Route]:
     return [
         Route("/api/znode", console.write_endpoint(writes.create), methods=["POST"]),
         Route("/api/znode", console.write_endpoint(writes.set_data), methods=["PUT"]),
-        Route("/api/znode", console.long_write_endpoint(subtrees.delete), methods=["DELETE"]),
-        Route("/api/children", console.long_write_endpoint(subtrees.delete_children), methods=["DELETE"]),
-        Route("/api/copy", console.long_write_endpoint(subtrees.copy), methods=["POST"]),
+        Route("/api/znode", console.long_write_endpoint(deletions.delete), methods=["DELETE"]),
+        Route("/api/children", console.long_write_endpoint(deletions.delete_children), methods=["DELETE"]),
+        Route("/api/copy", copies.copy_endpoint(console), methods=["POST"]),
+        Route("/api/originals", console.long_write_endpoint(copies.delete_originals), methods=["DELETE"]),
+        Route("/api/header", json_endpoint(read_header), methods=["POST"]),
         Route("/api/import", import_endpoint(console), methods=["POST"]),
         Route("/api/lock", console.write_endpoint(release_lock), methods=["DELETE"]),
         Route("/api/timetable", console.write_endpoint(send_job_command), methods=["POST"]),

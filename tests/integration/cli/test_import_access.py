@@ -16,8 +16,8 @@ import trio
 import coord
 from coord import ACL, Client, Id
 from coord.cli.znodes.quotas import Quota, set_quota
+from coord.console.copies import copy
 from coord.console.streaming import Progress
-from coord.console.subtrees import copy
 from coord.security.sasl_settings import SaslSettings
 from coord.testing import embedded_server
 from coord.tools.subtrees.export_format import Writer, Znode
@@ -210,9 +210,9 @@ async def test_without_digest_a_copy_succeeds_or_changes_nothing(move: bool) -> 
         await users["ann"].create("/a/child")
         fields = {"path": "/a", "to": "/x/y", "move": move}
         with pytest.raises(coord.NoAuth, match="CREATE"):
-            await copy(users["old"], fields, Progress())
+            await copy(users["old"], fields, Progress(), secret=SECRET)
         assert await users["old"].exists("/x") is None
-        await copy(users["ann"], fields, Progress())
+        await copy(users["ann"], fields, Progress(), secret=SECRET)
         assert await users["ann"].children("/x/y") == ["child"]
 
 

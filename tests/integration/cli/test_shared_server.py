@@ -258,7 +258,7 @@ async def test_each_view_shows_the_own_team_and_names_what_it_cannot_read(server
         for url, expected in OTHER_VIEWS.items():
             assert expected in await view(url), url
         counts = await page.post("api/below", json={"paths": ["/billing/data", "/rivals"]})
-        assert counts.json() == {"below": None}
+        assert counts.json()["below"] is None
 
     routes = {route.path for route in app.routes if route.path.startswith("/api/") and "GET" in route.methods}
     requested = {f"/api/{url.partition('?')[0]}" for url in [*TEAM_VIEWS, *SEARCHES, *OTHER_VIEWS]}

@@ -57,6 +57,12 @@ def test_errors_name_the_command_and_the_znode(ok: Coord, refused: Refused) -> N
     assert refused("setAcl -R /none world:anyone:r") == (1, "setAcl /none: there is no such znode")
     assert refused("ls -R no/slash")[0] == 2
     assert refused("deleteall /") == (2, "deleteall /: the root cannot be deleted")
+    ok("create /zookeeper/quota/kept")
+    assert refused("deleteall /zookeeper") == (
+        2,
+        "deleteall /zookeeper: the server's own znode cannot be deleted",
+    )
+    ok("delete /zookeeper/quota/kept")
     for path in ("/guarded", "/guarded/child", "/guarded/child/deep"):
         ok(f"create {path}")
     ok("setAcl /guarded/child ip:192.0.2.1:r")

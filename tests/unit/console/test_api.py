@@ -86,7 +86,7 @@ async def test_unreadable_fields_are_null(page: httpx2.AsyncClient, zk: coord.Cl
     await zk.add_auth("digest", "ann:secret")
     await zk.create("/ann", b"hers", acl=coord.CREATOR_ACL)
     answer = (await page.get("api/znode?path=/ann")).json()
-    assert answer == {"path": "/ann", "data": None, "stat": None, "acl": None}
+    assert answer == {"path": "/ann", "data": None, "stat": None, "acl": None, "is_built_in": False}
     assert (await page.get("api/children?path=/")).json()["children"][0]["stat"] is None
     assert await found(page, "text=ann") == ["/ann"]
 
@@ -136,10 +136,13 @@ async def test_a_deleted_znode_comes_back_with_its_acl(page: httpx2.AsyncClient,
 async def test_create_and_delete(page: httpx2.AsyncClient, zk: coord.Client) -> None:
     answer = await page.post("api/znode", json={"path": "/a/b/c-", "data": encoded(b"x"), "sequential": True})
     assert answer.json() == {"path": "/a/b/c-0000000000"}
-    (more,) = await lines(page, "api/znode", "DELETE", json={"path": "/a", "version": 0, "below": 1})
-    assert more["error"]["below"] == 2
+    *_, refused = await lines(
+        page, "api/znode", "DELETE", json={"path": "/a", "zxid": (await zk.get("/a/b"))[1].czxid}
+    )
+    preview = refused["error"]["preview"]
+    assert preview["below"] == 2
     assert await zk.exists("/a/b") is not None
-    await page.request("DELETE", "api/znode", json={"path": "/a", "version": 0, "below": 2})
+    await page.request("DELETE", "api/znode", json={"path": "/a", "zxid": preview["zxid"]})
     assert await zk.exists("/a") is None
 
 

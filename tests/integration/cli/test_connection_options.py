@@ -78,6 +78,7 @@ EXAMPLES = {
     "once": Example("once --every 1h /node/job -- true"),
     "jobs": Example("jobs /node/child", "", 1),
     "queue": Example("queue /node/child --layout curator", "0 delayed"),
+    "status": Example("status /node", "/node"),
     "locks": Example("locks /node", "", 1),
     "unlock": Example("unlock /node", "/node", 1),
     "leader": Example("leader /node", "/node", 1),

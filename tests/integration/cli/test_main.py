@@ -61,7 +61,7 @@ def test_legacy_syntax_of_zkcli_before_3_5(run: Callable[[str], Ran], ok: Coord)
 @pytest.mark.parametrize(
     ("typed", "answer"),
     [
-        ("status", "status: there is no such command; did you mean members?"),
+        ("health", "health: there is no such command; did you mean members?"),
         ("put /a b", "put: there is no such command; did you mean create or set?"),
         ("rm /a", "rm: there is no such command; did you mean delete?"),
         ("GETACL /a", "GETACL: there is no such command; did you mean getAcl?"),

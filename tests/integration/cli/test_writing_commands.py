@@ -446,7 +446,7 @@ ROWS = [
 # fmt: off
 READS = (
     "get", "ls", "stat", "getAcl", "sync", "getEphemerals", "getAllChildrenNumber", "listquota", "whoami",
-    "tree", "locks", "leader", "brokers", "watch", "top", "members", "config", "version",
+    "tree", "status", "locks", "leader", "brokers", "watch", "top", "members", "config", "version",
     "topics", "topics list", "topics describe", "topics wait",
 )
 # fmt: on

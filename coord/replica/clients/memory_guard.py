@@ -2,7 +2,8 @@
 
 A process keeps most of the memory that it frees, so its real use only shows *when* the memory has run short.
 The guard notes the estimated sizes at that moment, and from then on limits those. A deletion thus makes room
-at once. docs/design/memory_limits.md has the rules and their reasons.
+at once. Sessions are left out of the estimate, so that a member's status does not change when a client
+connects or leaves. docs/design/memory_limits.md has the rules and their reasons.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from coord.replica.clients.write_growth import WriteGrowth
 from coord.state.machine import Machine
 from coord.wire.records import MemoryStatus
 
+PROMISED_SHARE: Final = 0.75
+"""Below this share of the limit, nothing is refused. A full member stays full down to it."""
 FULL_SHARE: Final = 0.78
 """From this share of the limit, a large state stops growing."""
 CLIENTS_SHARE: Final = 0.85
@@ -84,20 +87,21 @@ class MemoryGuard:
         self.use = use
         if has_new_limit or not self.is_short:
             self._state_when_short = self._clients_when_short = math.inf
-        self.inspects_writes = use.bytes_until_full <= 0
-        if has_new_limit or not self.inspects_writes:
+        if has_new_limit or use.used < use.limit * PROMISED_SHARE:
             self._state_when_full = math.inf
-        if self.inspects_writes and self._state_when_full == math.inf:
-            self._state_when_full = self._machine.estimated_bytes
+        is_nearly_full = use.bytes_until_full <= 0
+        if is_nearly_full and self._state_when_full == math.inf:
+            self._state_when_full = self._machine.estimated_znode_bytes
+        self.inspects_writes = self._state_when_full != math.inf
         room_for_log = max(use.limit * USABLE_SHARE - use.used, 0) / 2
-        self.paces_writes = self.inspects_writes and use.logged_during_snapshot > room_for_log
+        self.paces_writes = is_nearly_full and use.logged_during_snapshot > room_for_log
         self._limit_connections()
 
     def counted(self, clients_bytes: int) -> None:
         """Take the estimated memory of all clients' watches, requests and replies."""
         self._clients_bytes = clients_bytes
         if self.is_short and self._state_when_short == math.inf:
-            self._state_when_short = self._machine.estimated_bytes
+            self._state_when_short = self._machine.estimated_znode_bytes
             self._clients_when_short = clients_bytes
         self._limit_connections()
 
@@ -116,7 +120,7 @@ class MemoryGuard:
     def status(self) -> MemoryStatus:
         if self.use.used >= self.use.limit * EXHAUSTED_SHARE:
             return MemoryStatus.EXHAUSTED
-        if self._machine.estimated_bytes >= self._state_bytes_max:
+        if self._machine.estimated_znode_bytes >= self._state_bytes_max:
             return MemoryStatus.FULL
         return MemoryStatus.AVAILABLE
 
@@ -134,7 +138,7 @@ class MemoryGuard:
         """Whether a full member accepts this growth, so that locks work, and begun work can be recorded."""
         reserve = self.use.limit * RESERVE_SHARE / self.use.copies
         fenced_bytes_max = max(self._state_when_short, self._state_bytes_max) + reserve
-        if growth.is_fenced and self._machine.estimated_bytes < fenced_bytes_max:
+        if growth.is_fenced and self._machine.estimated_znode_bytes < fenced_bytes_max:
             return True
         owned = len(self._machine.tree.ephemerals.get(session_id, ()))
         has_too_many = growth.ephemerals and owned + growth.ephemerals > EPHEMERALS_WHILE_FULL_MAX

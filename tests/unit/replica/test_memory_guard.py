@@ -174,6 +174,20 @@ def test_a_deletion_makes_room_although_the_process_keeps_the_memory():
     assert [member.measure(0.8).put() for _ in range(4)] == [0, 0, 0, REFUSED]
 
 
+@pytest.mark.parametrize("items", [20, 30], ids=["becomes large", "is large"])
+def test_a_member_stays_full_when_the_session_of_the_producer_ends(items):
+    member = Filled(items)
+    producer = member.open_client()
+    member.measure(0.8).count_accepted(*encoded(*create("/q/", mode=CreateMode.PERSISTENT_SEQUENTIAL)))
+    member.write(Op.CLOSE_SESSION, b"", producer)
+    assert member.replica.context.memory.status is MemoryStatus.FULL
+
+
+def test_a_member_stays_full_until_its_use_falls_below_the_promised_share():
+    member = Filled().measure(0.781)
+    assert [member.measure(share).put() for share in (0.779, 0.751, 0.749, 0.779)] == [REFUSED, REFUSED, 0, 0]
+
+
 def test_a_higher_limit_makes_room():
     member = Filled().measure(0.8)
     assert member.measure(0.4, limit=2 * LIMIT).put() == 0

@@ -11,6 +11,7 @@ Synopsis::
 from __future__ import annotations
 
 import io
+import math
 import os
 import signal
 import subprocess
@@ -24,7 +25,7 @@ import trio
 
 from coord.__main__ import main
 from coord.operating.backups import archiver
-from coord.server.disk import background_process
+from coord.server.disk import background_process, writer
 from coord.wire.records import CreateMode, Op
 from tests.robustness.file_faults.children import POLL_SECONDS, Child, import_command
 from tests.robustness.file_faults.hosts import Host, Znodes
@@ -61,7 +62,10 @@ class Server(Child):
         super().__exit__(kind, error, trace)
 
     def has_purged(self) -> bool:
-        return " purged " in self.stderr
+        return self.count_purged_files() > 0
+
+    def count_purged_files(self) -> int:
+        return self.stderr.count(" purged ")
 
     def write_until(self, condition: Callable[[], object]) -> None:
         """Create znodes until one is acknowledged and the condition holds, or until the server has ended."""
@@ -112,6 +116,7 @@ def write_history(host: Host) -> Server:
 
 def _serve(host: Host, observer: Observer | None) -> int:
     archiver.POLL_SECONDS = 0.1
+    writer.FAST_WRITE_SECONDS = math.inf  # A delay would move writes to a thread, and so change their sites.
     trio.run_process = _run_module_in_fork
     os.nice = lambda increment: 0  # On a busy machine, a process with a low priority would hardly run.
     if observer is not None:

@@ -22,6 +22,8 @@ OCCURRENCE_MAX = 2
 """How often a server repeats an operation depends on timing, so a fault strikes an early occurrence."""
 MISSED_SHARE_MAX = 0.25
 """A few sites are reached only in some runs, such as those of periodic checks."""
+PURGED_FILES_MAX = 60
+"""A trial whose fault has not struck ends after this many purged files, which take dozens of segments."""
 
 Workload = Callable[[Server, Observer], None]
 
@@ -31,8 +33,13 @@ def write_a_little(server: Server, observer: Observer) -> None:
 
 
 def write_until_purge(server: Server, observer: Observer) -> None:
-    """A fault may prevent the purge. The server then gets enough writes to try another snapshot."""
-    server.write_until(lambda: server.has_purged() or (isinstance(observer, Fault) and observer.has_struck))
+    """The number of segments before the first purge depends on timing, so a fault may need further purges to
+    reach its occurrence. It may also prevent the purge. The server then gets enough writes to try another
+    snapshot."""
+    if isinstance(observer, Fault):
+        server.write_until(lambda: observer.has_struck or server.count_purged_files() >= PURGED_FILES_MAX)
+    else:
+        server.write_until(server.has_purged)
     goal = len(server.acknowledged) + 2 * SNAP_COUNT
     server.write_until(lambda: server.has_purged() or len(server.acknowledged) >= goal)
 

@@ -113,7 +113,7 @@ SEARCHES = {
 OTHER_VIEWS = {
     "console": '"user":"billing"',
     "members": "samples",
-    "watches": '"paths":null',
+    "watches": '"paths":[],"total":0,"untold":["127.0.0.1',
     "znode?path=/billing/data": b64encode(b"ours").decode(),
     "znode?path=/rivals/data": '"data":null,"stat":null,"acl":null',
     "connections": '"untold":["127.0.0.1',

@@ -147,7 +147,7 @@ async def test_watches_are_counted_by_path(server: EmbeddedServer, zk: coord.Cli
             await zk.get(path, watch=watch)
         assert (await MemberMonitor(server.connect_string).watches())["total"] == 3
         inside = await MemberMonitor(f"{server.connect_string}/app").watches()
-    assert inside == {"paths": [("/", 1), ("/busy", 1)], "total": 2}
+    assert inside == {"paths": [("/", 1), ("/busy", 1)], "total": 2, "untold": [], "unavailable": []}
 
 
 async def test_a_subscriber_that_leaves_after_a_sample_leaves_no_generator_open(

@@ -3,11 +3,11 @@
 import { read } from "../api.js";
 import { button, element } from "../dom.js";
 import { partialNote } from "../partial.js";
-import { whitelistHint } from "./whitelist_hint.js";
+import { missingServerNotes } from "./whitelist_hint.js";
 import { number, snapshotNote, timeAgo } from "../format.js";
 
 const ROWS_MAX = 100;
-const COLUMNS = ["Client", "Session", "Connected", "Requests", "Latency", "Server"];
+const COLUMNS = ["Client", "Session", "Connected", "Total requests", "Latency", "Server"];
 
 export function clientsCard() {
     const rows = element("div");
@@ -46,7 +46,9 @@ export function clientsCard() {
     );
 }
 
-function table({ clients, total, untold, time }, text) {
+function table(result, text) {
+    const { clients, total, time } = result;
+    const notes = missingServerNotes("clients", "cons", result);
     const filter = text.trim().toLowerCase();
     const matching = clients.filter((client) => `${client.address} ${client.session}`.toLowerCase().includes(filter));
     const head = element(
@@ -68,7 +70,7 @@ function table({ clients, total, untold, time }, text) {
                 ),
             ),
         matching.length === 0 &&
-            untold.length === 0 &&
+            notes.length === 0 &&
             element(
                 "p",
                 { class: "hint" },
@@ -77,8 +79,10 @@ function table({ clients, total, untold, time }, text) {
         remaining > 0 && element("p", { class: "hint" }, `and ${number(remaining)} more with fewer requests`),
         filter &&
             total > clients.length &&
-            partialNote(`The filter covers only the ${number(clients.length)} busiest of ${number(total)} clients.`),
-        untold.length > 0 && whitelistHint("To list all clients", "cons", untold.join(", ")),
+            partialNote(
+                `The filter covers only the ${number(clients.length)} of ${number(total)} clients with the most requests.`,
+            ),
+        ...notes,
         snapshotNote(time),
     ].filter(Boolean);
 }

@@ -4,6 +4,7 @@ import { read } from "../api.js";
 import { element } from "../dom.js";
 import { live } from "../live.js";
 import { reportError } from "../notices.js";
+import { partialNote } from "../partial.js";
 import { count, number, duration } from "../format.js";
 import { whitelistHint } from "./whitelist_hint.js";
 import { chart } from "./chart.js";
@@ -70,6 +71,7 @@ export class MembersPage {
                 element("h1", {}, "Members"),
                 element("p", { class: "soft" }, headline(newest.servers)),
             ),
+            newest.warning ? partialNote(newest.warning) : "",
             partialViewHint(newest.servers),
             element(
                 "div",

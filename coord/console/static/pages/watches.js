@@ -3,7 +3,7 @@
 import { read } from "../api.js";
 import { linkTo } from "../routes.js";
 import { button, element } from "../dom.js";
-import { whitelistHint } from "./whitelist_hint.js";
+import { missingServerNotes } from "./whitelist_hint.js";
 import { count, number, snapshotNote } from "../format.js";
 
 export function watchesCard() {
@@ -12,7 +12,7 @@ export function watchesCard() {
         onclick: async () => {
             countButton.disabled = true;
             rows.replaceChildren(
-                await read("watches").then(table, (error) => element("p", { class: "hint" }, error.message)),
+                ...(await read("watches").then(content, (error) => [element("p", { class: "hint" }, error.message)])),
                 snapshotNote(Date.now()),
             );
             countButton.disabled = false;
@@ -31,9 +31,17 @@ export function watchesCard() {
     );
 }
 
+function content(result) {
+    const notes = missingServerNotes("data watches", "wchp", result);
+    return [
+        result.total > 0 && table(result),
+        result.total === 0 && notes.length === 0 && element("p", { class: "hint" }, "No data watches are set."),
+        ...notes,
+        element("p", { class: "hint" }, "Child watches are not counted, because servers do not list them by path."),
+    ].filter(Boolean);
+}
+
 function table({ paths, total }) {
-    if (paths === null) return whitelistHint("To count watches", "wchp", "all servers");
-    if (total === 0) return element("p", { class: "hint" }, "No watches are set.");
     return element(
         "ul",
         { class: "children" },

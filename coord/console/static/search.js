@@ -1,7 +1,7 @@
 // The dialog that searches znodes by name, path or data. The server streams the results while it searches.
 
 import { readLines } from "./api.js";
-import { goTo } from "./routes.js";
+import { goTo, linkTo } from "./routes.js";
 import { button, element } from "./dom.js";
 import { icon } from "./icons.js";
 import { showModal } from "./modal.js";
@@ -23,7 +23,7 @@ export function openSearch() {
         onkeydown: onKeyDown,
     });
     const withData = element("input", { type: "checkbox", onchange: () => (startSearch(), input.focus()) });
-    const list = element("ul", { class: "found", id: "found", role: "listbox", "aria-label": "Results" });
+    const list = element("div", { class: "found", id: "found", role: "listbox", "aria-label": "Results" });
     const status = element("p", { class: "soft", role: "status" });
     const notes = element("div");
     const dialog = element(
@@ -59,28 +59,34 @@ export function openSearch() {
         opensFirstResult = afterEnter; // an earlier Enter applied to the previous search
         searching?.abort();
         searching = new AbortController();
+        const { signal } = searching;
         clearTimeout(timer);
         const text = (lastQuery = input.value.trim());
         list.replaceChildren();
         notes.replaceChildren();
         status.textContent = "";
         if (!text) {
-            for (const path of recent()) add(path, "", path);
+            for (const path of recent()) add(path, path);
             status.textContent = recent().length
                 ? "Recently viewed. Include a slash to match full paths."
                 : "Include a slash to match full paths.";
             return;
         }
-        if (text.startsWith("/")) add(text, text, `Go to ${text}`);
+        const addTypedPath = () => add(text.replace(/(?!^)\/+$/, ""), `Go to ${text}`);
+        let isTypedPathDue = text.startsWith("/"); // It comes first if it exists, and otherwise last.
         try {
             let matchCount = 0;
             for await (const part of readLines(
                 "search",
                 { text, data: withData.checked ? 1 : 0 },
-                searching.signal,
+                signal,
             )) {
+                if (part.exists) {
+                    isTypedPathDue = false;
+                    addTypedPath();
+                }
                 matchCount += part.found.length;
-                for (const path of part.found) add(path, text, null, part.texts?.[path]);
+                for (const path of part.found) add(path, describe(path, part.matched[path], part.texts[path]));
                 notes.replaceChildren(...hiddenNotes("matches", part.hidden));
                 const searchedText = `${count(part.seen, "znode")} searched`;
                 if (part.end === "many")
@@ -91,24 +97,24 @@ export function openSearch() {
                         : `${searchedText} …`;
             }
         } catch (error) {
-            if (error.name !== "AbortError") status.textContent = error.message;
+            if (error.name === "AbortError") return;
+            status.textContent = error.message;
         }
+        if (isTypedPathDue && !signal.aborted) addTypedPath();
     }
 
     function hint(matchCount) {
         return matchCount || withData.checked ? "" : " (names only)";
     }
 
-    /** Adds a result. `excerpt` is the part of the znode's data that contains the text. */
-    function add(path, text, label = null, excerpt = undefined) {
+    function add(path, content) {
         if (opensFirstResult) return choose(path);
         const first = list.childElementCount === 0;
         list.append(
             element(
-                "li",
-                { role: "option", "data-path": path, "aria-selected": first },
-                label ?? (excerpt === undefined ? highlighted(path, text) : path),
-                excerpt && element("div", { class: "soft" }, highlighted(excerpt, text)),
+                "a",
+                { role: "option", href: linkTo("tree", path), tabindex: -1, "data-path": path, "aria-selected": first },
+                content,
             ),
         );
     }
@@ -133,13 +139,16 @@ export function openSearch() {
 
     function onClick(event) {
         const row = event.target.closest("[data-path]");
-        if (row) choose(row.dataset.path);
+        const isForBrowser = event.ctrlKey || event.metaKey || event.shiftKey || event.altKey; // such as a new tab
+        if (!row || isForBrowser) return;
+        event.preventDefault();
+        choose(row.dataset.path);
     }
 
     function choose(path) {
         opensFirstResult = false;
         dialog.close();
-        goTo("tree", path.replace(/(?!^)\/+$/, ""));
+        goTo("tree", path);
         document.body.classList.add("shows-znode"); // even for the root or the current znode
     }
 
@@ -153,10 +162,15 @@ export function openSearch() {
     startSearch();
 }
 
+/** Returns the content of a result. If the match is in the znode's data, `excerpt` is the text around it. */
+function describe(path, matched, excerpt) {
+    if (!excerpt) return highlighted(path, matched);
+    return [path, element("div", { class: "soft" }, highlighted(excerpt, matched))];
+}
+
 /** Returns `path` with the last occurrence of `text` highlighted. */
 function highlighted(path, text) {
-    const start = path.toLowerCase().lastIndexOf(text.toLowerCase());
-    if (start < 0) return path;
+    const start = path.lastIndexOf(text);
     const end = start + text.length;
     return [path.slice(0, start), element("mark", {}, path.slice(start, end)), path.slice(end)];
 }

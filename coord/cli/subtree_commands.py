@@ -45,7 +45,8 @@ def draw_tree(**options: Any) -> Job:
     """Draw a subtree, with sizes, owners and watches.
 
     Shows each znode's data size, the number and size of its descendants, the owner of an ephemeral znode, and
-    the number of watches. Watch counts require wchp in the 4lw.commands.whitelist of every server.
+    the number of data watches, including persistent ones. Servers do not list child watches. Watch counts
+    require wchp in the 4lw.commands.whitelist of every server.
     """
     return long_running(with_client(tree, **options))
 
@@ -183,7 +184,7 @@ class TreeNode:
         return self.path.rpartition("/")[2] if self.depth else self.path
 
     def details(self) -> str:
-        """Return a summary such as ``12 B; below: 3 znodes, 40 B; ephemeral of 0x…; 2 watches``."""
+        """Return a summary such as ``12 B; below: 3 znodes, 40 B; ephemeral of 0x…; 2 data watches``."""
         parts = [format_size(self.own_bytes)]
         if self.znodes > 1:
             below = self.znodes - 1
@@ -191,7 +192,7 @@ class TreeNode:
         if self.owner:
             parts.append(f"ephemeral of {in_hex(self.owner)}")
         if self.watches:
-            parts.append(f"{self.watches} watch{'es'[: 2 * (self.watches > 1)]}")
+            parts.append(f"{self.watches} data watch{'es'[: 2 * (self.watches > 1)]}")
         return "; ".join(parts)
 
     def json(self) -> dict[str, Any]:

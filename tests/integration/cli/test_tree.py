@@ -52,7 +52,7 @@ async def test_owners_and_watches_are_shown_if_reported(words: str) -> None:
                 break
             out = Recorder()
             await tree(zk, out, "/")
-        told = "; 1 watch" if words == "*" else ""
+        told = "; 1 data watch" if words == "*" else ""
         assert out.lines == [
             f"/  (0 B; below: 1 znode, 1.5 KiB)\n└── me  (1.5 KiB; ephemeral of {hex(zk.session.id)}{told})"
         ]

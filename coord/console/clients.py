@@ -1,4 +1,4 @@
-"""The web console's logins, and the pool of ZooKeeper clients through which it serves its users.
+"""The pool of ZooKeeper clients through which the web console serves its users.
 
 Except for long operations, all requests with the same credentials share one client. The first such request
 opens the client, and it is closed after it has been idle for a while. The number of shared clients is
@@ -13,16 +13,15 @@ Synopsis::
 
 from __future__ import annotations
 
-import secrets
-from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import Final, NamedTuple
+from typing import Final
 
 import trio
 
-from coord import Client, CoordError
+from coord import AuthFailed, Client, CoordError
 from coord.console.errors import ApiError
+from coord.errors import SessionClosedRequireSaslAuth
 from coord.internal.async_values import AsyncValue
 
 Credentials = tuple[tuple[str, str], ...]
@@ -30,6 +29,9 @@ Credentials = tuple[tuple[str, str], ...]
 
 CLIENTS_MAX: Final = 32
 IDLE_SECONDS: Final = 30.0
+AUTH_ERRORS: Final = (AuthFailed, SessionClosedRequireSaslAuth)
+"""The errors of a session whose credentials the server refuses or finds insufficient."""
+LOGIN_REQUIRED_MESSAGE: Final = "the server requires a login"
 
 
 class _SharedClient:
@@ -64,7 +66,8 @@ class ClientPool:
     @asynccontextmanager
     async def use(self, credentials: Credentials) -> AsyncIterator[Client]:
         """Yield the shared client for these credentials, after waiting without a timeout for its first
-        connection. Raises `AuthFailed`, or `ApiError` if there are too many clients."""
+        connection. Raises `AuthFailed`, or `ApiError` if there are too many clients or a login is required.
+        """
         await self._running.wait()
         shared = self._open.get(credentials) or self._open_shared(credentials)
         shared.users.value += 1
@@ -74,6 +77,10 @@ class ClientPool:
                 raise shared.failure.with_traceback(None)
             assert shared.client is not None
             yield shared.client
+        except AUTH_ERRORS:
+            if credentials:
+                raise
+            raise ApiError(401, "auth_failed", LOGIN_REQUIRED_MESSAGE) from None
         finally:
             shared.users.value -= 1
 
@@ -116,44 +123,3 @@ class ClientPool:
     def _remove(self, credentials: Credentials, shared: _SharedClient) -> None:
         if self._open.get(credentials) is shared:
             del self._open[credentials]
-
-
-LOGINS_MAX: Final = 1000
-LOGIN_IDLE_SECONDS: Final = 12 * 3600.0
-"""A login expires if it is not used for this long."""
-
-
-class Login(NamedTuple):
-    user: str
-    credentials: Credentials
-
-
-class Logins:
-    """Maps the random tokens in browser cookies to credentials, and evicts the least recently used login.
-
-    Logins are kept only in memory. A restart therefore logs everybody out, and no password is written to
-    disk.
-    """
-
-    def __init__(self, now: Callable[[], float]) -> None:
-        self._now = now
-        self._by_token: OrderedDict[str, tuple[Login, float]] = OrderedDict()
-
-    def begin(self, login: Login) -> str:
-        """Store a login and return its token."""
-        token = secrets.token_urlsafe(32)
-        self._by_token[token] = login, self._now()
-        while len(self._by_token) > LOGINS_MAX:
-            self._by_token.popitem(last=False)
-        return token
-
-    def find(self, token: str) -> Login | None:
-        """Return the login for `token` and renew it, or return None if it is unknown or has expired."""
-        login, last_used = self._by_token.pop(token, (None, 0.0))
-        if login is None or self._now() - last_used > LOGIN_IDLE_SECONDS:
-            return None
-        self._by_token[token] = login, self._now()
-        return login
-
-    def end(self, token: str) -> None:
-        self._by_token.pop(token, None)

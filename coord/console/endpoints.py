@@ -16,7 +16,7 @@ import hmac
 import math
 import secrets
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,10 +25,11 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from coord import AuthFailed, Client, CoordError
+from coord import Client, CoordError, NoAuth
 from coord.console.arguments import get_choice, get_str, invalid_argument, read_json_body
-from coord.console.clients import ClientPool, Credentials, Login, Logins
+from coord.console.clients import AUTH_ERRORS, ClientPool, Credentials
 from coord.console.errors import UNREACHABLE_MESSAGE, ApiError, to_api_error
+from coord.console.logins import Login, Logins, cookie_name, id_of, login_of, token_of
 from coord.console.members import MemberMonitor
 from coord.console.streaming import Emit, Progress, StreamedResponse, reporting_progress
 
@@ -69,11 +70,8 @@ class Console:
         self._auth = auth
         self._secret = secrets.token_bytes(32)
 
-    def login_of(self, request: Request) -> Login | None:
-        return self.logins.find(request.cookies.get(cookie_name(request), ""))
-
     def credentials_of(self, request: Request) -> Credentials:
-        login = self.login_of(request)
+        login = login_of(request)
         return login.credentials if login else self._auth
 
     def import_secret_of(self, request: Request) -> bytes:
@@ -82,19 +80,18 @@ class Console:
 
     async def describe(self, request: Request) -> JSONResponse:
         """Respond with the settings that the browser needs when it starts."""
-        login = self.login_of(request)
         info = {
             "hosts": self.hosts,
             "writable": self.writable,
-            "user": login.user if login else None,
+            **_login_json(login_of(request)),
             "has_archive": bool(self.archives),
             "login_scheme": "sasl" if "sasl" in dict(self._auth) else "digest",
         }
         return JSONResponse(info, headers=NO_STORE)
 
     async def login(self, request: Request) -> Response:
-        """Log a user in, and set the login's token as a cookie. Only a SASL password is checked, because
-        ZooKeeper treats a wrong digest password as a different identity."""
+        """End the browser's login, begin another, and set its token as a cookie. A digest password cannot be
+        checked, because ZooKeeper treats a wrong one as a different identity."""
         try:
             fields = await read_json_body(request)
             user = get_str(fields, "user")
@@ -104,14 +101,15 @@ class Console:
             fields.setdefault("scheme", "digest")
             scheme = get_choice(fields, "scheme", LOGIN_SCHEMES)
             credentials = ((scheme, f"{user}:{password}"),)
-            if scheme == "sasl":
-                await self._check_sasl_password(credentials)
+            await self._check_credentials(credentials)
         except ApiError as api_error:
             return api_error.response()
-        response = JSONResponse({"user": user})
+        self.logins.end(token_of(request))
+        login = Login(user, credentials)
+        response = JSONResponse(_login_json(login))
         response.set_cookie(
             cookie_name(request),
-            self.logins.begin(Login(user, credentials)),
+            self.logins.begin(login),
             path=f"{request.scope.get('root_path', '')}/",
             httponly=True,
             samesite="strict",
@@ -119,21 +117,22 @@ class Console:
         )
         return response
 
-    async def _check_sasl_password(self, credentials: Credentials) -> None:
+    async def _check_credentials(self, credentials: Credentials) -> None:
         """Raise `ApiError` unless a server accepts the credentials."""
         try:
             with trio.fail_after(REQUEST_TIMEOUT_SECONDS):
-                async with self.clients.use(credentials):
-                    pass
-        except AuthFailed:
+                async with self.clients.use(credentials) as zk:
+                    with suppress(NoAuth):
+                        await zk.exists("/")  # a server that requires another scheme refuses only a request
+        except AUTH_ERRORS:
             message = "the server refused the login; check the user, the password and the scheme"
             raise ApiError(401, "auth_failed", message) from None
         except (CoordError, trio.TooSlowError) as error:
             raise to_api_error(error) or error from None
 
     async def logout(self, request: Request) -> dict[str, Any]:
-        self.logins.end(request.cookies.get(cookie_name(request), ""))
-        return {}
+        self.logins.end(token_of(request))
+        return _login_json(None)
 
     def read_endpoint(self, handler: ReadHandler) -> Endpoint:
         """Return an endpoint that passes the query parameters to `handler` and responds with its result."""
@@ -236,6 +235,5 @@ def json_endpoint(
     return respond
 
 
-def cookie_name(request: Request) -> str:
-    """Return the login cookie's name. It includes the port, because all ports of a host share cookies."""
-    return f"coord-console-{request.url.port or 0}"
+def _login_json(login: Login | None) -> dict[str, Any]:
+    return {"login": id_of(login), "user": login.user if login else None}

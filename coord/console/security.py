@@ -41,7 +41,7 @@ CONTENT_SECURITY_POLICY: Final = "; ".join(
         "form-action 'none'",
         "frame-ancestors 'none'",
         "require-trusted-types-for 'script'",
-        "trusted-types 'none'",
+        "trusted-types stream-worker",  # the policy that returns the URL of the shared worker
     )
 )
 SECURITY_HEADERS: Final[Mapping[str, str]] = {

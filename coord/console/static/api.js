@@ -36,20 +36,57 @@ function encodeBody(fields) {
     return JSON.stringify(fields, (_, value) => (typeof value === "bigint" ? String(value) : value));
 }
 
+/** This module is at static/VERSION/api.js. A worker has no page that a URL could be relative to. */
+export function apiUrl(name) {
+    return new URL(`../../api/${name}`, import.meta.url);
+}
+
+let binding = null; // {login, onRefusal}
+const untilLoginChanges = new AbortController();
+/** The promises of the long writes in progress. */
+export const runningWrites = new Set();
+
+/** Makes the server refuse this window's requests once the browser has another login. `onRefusal` is then called. */
+export function bindToLogin(login, onRefusal) {
+    binding = { login, onRefusal };
+}
+
+/** Aborts this window's reads and all its later requests. A write that has started continues. */
+export function endRequests() {
+    untilLoginChanges.abort();
+}
+
 async function request(name, options) {
+    untilLoginChanges.signal.throwIfAborted();
+    const headers = { ...options.headers, ...(binding && { "Coord-Login": binding.login }) };
+    return requestUnbound(name, { ...options, headers });
+}
+
+async function requestUnbound(name, options) {
     let response;
     try {
-        response = await fetch(`api/${name}`, options);
+        response = await fetch(apiUrl(name), options);
     } catch (error) {
         if (error.name === "AbortError") throw error;
         throw new ApiError(0, UNREACHABLE);
     }
     if (response.ok) return response;
     const body = await response.json().catch(() => null);
+    if (body?.error?.kind === "login_changed") binding.onRefusal();
     throw new ApiError(
         response.status,
         body?.error ?? { kind: "failed", message: `The console's server returned HTTP ${response.status}.` },
     );
+}
+
+async function messageOf(response) {
+    const text = await response.text();
+    untilLoginChanges.signal.throwIfAborted();
+    return parseMessage(text);
+}
+
+function withJsonBody(method, fields) {
+    return { method, headers: { "Content-Type": "application/json" }, body: encodeBody(fields) };
 }
 
 function query(fields) {
@@ -59,27 +96,42 @@ function query(fields) {
 
 /** Sends a GET request and returns the JSON response. An array in `fields` becomes a repeated query parameter. */
 export async function read(name, fields = {}, signal = undefined) {
-    const response = await request(`${name}?${query(fields)}`, { signal });
-    return parseMessage(await response.text());
+    return messageOf(await request(`${name}?${query(fields)}`, { signal }));
 }
 
 /** Sends a JSON body and returns the JSON response. POST creates, PUT updates and DELETE deletes. */
 export async function send(method, name, fields) {
-    const headers = { "Content-Type": "application/json" };
-    const response = await request(name, { method, headers, body: encodeBody(fields) });
+    return messageOf(await request(name, withJsonBody(method, fields)));
+}
+
+/** Like `read`, but with the browser's current login, whichever login the window shows. */
+export async function readUnbound(name, fields = {}) {
+    const response = await requestUnbound(`${name}?${query(fields)}`, {});
+    return parseMessage(await response.text());
+}
+
+/** Like `send` with POST, but with the browser's current login, whichever login the window shows. */
+export async function postUnbound(name, fields) {
+    const response = await requestUnbound(name, withJsonBody("POST", fields));
     return parseMessage(await response.text());
 }
 
 /** Yields the objects of a streaming response, which has one JSON object per line. */
 export async function* readLines(name, fields, signal) {
-    yield* jsonLinesOf(await request(`${name}?${query(fields)}`, { signal }));
+    yield* jsonLinesOf(await request(`${name}?${query(fields)}`, { signal }), untilLoginChanges.signal);
 }
 
 /**
  * Runs a long write and returns the server's final notes. `onProgress` is called with {doing, done, total}. `body` is
  * an object or a file. With a file, the other arguments go into `fields`, which become the query string.
  */
-export async function runLongWrite(method, name, body, onProgress, signal, fields = {}) {
+export function runLongWrite(method, name, body, onProgress, signal, fields = {}) {
+    const write = streamLongWrite(method, name, body, onProgress, signal, fields);
+    runningWrites.add(write);
+    return write.finally(() => runningWrites.delete(write));
+}
+
+async function streamLongWrite(method, name, body, onProgress, signal, fields) {
     const headers = { "Content-Type": "application/json" };
     const encodedBody = body instanceof Blob ? body : encodeBody(body);
     const response = await request(`${name}?${query(fields)}`, { method, headers, body: encodedBody, signal });
@@ -97,7 +149,7 @@ export async function runLongWrite(method, name, body, onProgress, signal, field
 export async function download(path, onProgress, signal) {
     const response = await request(`export?${query({ path })}`, { signal });
     const lines = [];
-    for await (const line of textLinesOf(response)) {
+    for await (const line of textLinesOf(response, untilLoginChanges.signal)) {
         lines.push(line, "\n");
         if (lines.length % 200 === 0) onProgress({ doing: "exporting", done: lines.length / 2, total: null });
     }
@@ -107,16 +159,16 @@ export async function download(path, onProgress, signal) {
     return { file: new Blob(lines.slice(0, -2)), ...last };
 }
 
-async function* jsonLinesOf(response) {
-    for await (const line of textLinesOf(response)) {
+async function* jsonLinesOf(response, signal = undefined) {
+    for await (const line of textLinesOf(response, signal)) {
         const message = parseMessage(line);
         if (message.error) throw new ApiError(200, message.error);
         yield message;
     }
 }
 
-async function* textLinesOf(response) {
-    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+async function* textLinesOf(response, signal) {
+    const reader = response.body.pipeThrough(new TextDecoderStream(), { signal }).getReader();
     let partialLine = "";
     while (true) {
         const { value, done } = await reader.read().catch((error) => {

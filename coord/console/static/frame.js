@@ -1,11 +1,17 @@
 // The header bar, with the connection state, the user and the global keyboard shortcuts.
 
-import { element } from "./dom.js";
+import { read } from "./api.js";
+import { followLogin } from "./current_login.js";
+import { openDialog } from "./dialog.js";
+import { button, element } from "./dom.js";
+import { clearOnLoginChange } from "./former_login.js";
 import { handleKeys, openHelp } from "./help.js";
 import { live } from "./live.js";
-import { openLogin, setDefaultScheme } from "./login.js";
+import { openLogin, requiredLoginButton, setDefaultScheme } from "./login.js";
 import { keepRecentOf } from "./recent.js";
 import { openSearch } from "./search.js";
+
+const READ_ONLY_HINT = "This console is read-only. To change znodes, run coord console with --writable.";
 
 /** Shows the connection state. `info` is the response of /api/console. */
 export function showConnection(info) {
@@ -26,10 +32,10 @@ export function showOutages() {
     live.addEventListener("reason", ({ detail: [text] }) => {
         reason.textContent = text && ` No connection to ${text}.`;
     });
-    live.addEventListener("outage", ({ detail: { text, isConsole } }) => {
-        banner.textContent = `Not live (${text}). The data below may be out of date. Retrying automatically.`;
+    live.addEventListener("outage", ({ detail: { text, isConsole, needsLogin } }) => {
+        banner.textContent = `Not live (${text}). The data below may be out of date. `;
         if (isConsole) reason.textContent = "";
-        banner.append(reason);
+        banner.append(...(needsLogin ? [requiredLoginButton()] : ["Retrying automatically.", reason]));
         banner.hidden = false;
         document.body.dataset.outage = isConsole ? "console" : "ensemble";
     });
@@ -40,11 +46,13 @@ export function showOutages() {
     });
 }
 
-export function showTools({ user, login_scheme }) {
+export function showTools(info) {
+    const { user, login_scheme, writable } = info;
     setDefaultScheme(login_scheme);
     keepRecentOf(user);
-    // A restart of the console ends all logins. Reload then, because the page shows the previous user's data.
-    live.addEventListener("user", ({ detail: [currentUser] }) => currentUser !== user && location.reload());
+    followLogin(info);
+    clearOnLoginChange(user);
+    showReadOnly(writable);
     const login = document.getElementById("user-button");
     login.addEventListener("click", () => openLogin(user));
     if (user !== null) {
@@ -53,6 +61,17 @@ export function showTools({ user, login_scheme }) {
         login.append(element("span", {}, user));
     }
     document.getElementById("search-button").addEventListener("click", openSearch);
-    document.getElementById("help-button").addEventListener("click", openHelp);
-    handleKeys();
+    document.getElementById("help-button").addEventListener("click", () => openHelp(writable));
+    handleKeys(writable);
+}
+
+function showReadOnly(writable) {
+    // The console may have been restarted with or without --writable.
+    const reloadIfChanged = (info) => info.writable !== writable && location.reload();
+    live.addEventListener("recovered", () => read("console").then(reloadIfChanged, () => {}));
+    if (writable) return;
+    const explain = () => openDialog("Read-only console", element("p", {}, READ_ONLY_HINT));
+    const label = button("Read-only", { class: "badge read-only", title: READ_ONLY_HINT, onclick: explain });
+    label.append(element("span", { class: "read-only-flag" }, " without --writable"));
+    document.getElementById("connection").before(label);
 }

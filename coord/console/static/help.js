@@ -5,6 +5,7 @@ import { element } from "./dom.js";
 import { isDialogOpen } from "./modal.js";
 import { openSearch } from "./search.js";
 
+const WRITES = true; // marks a key that does nothing in a read-only console
 const KEYS = [
     ["/", "Search"],
     ["↑ ↓", "Move through the tree"],
@@ -12,19 +13,20 @@ const KEYS = [
     ["Enter", "Focus the selected znode"],
     ["t", "Focus the tree"],
     ["1 2 3 …", "Switch views"],
-    ["e", "Edit the data"],
-    ["Ctrl S", "Save the data"],
-    ["Ctrl Z", "Undo"],
-    ["Ctrl F", "Find in large data"],
-    ["n", "Create a child znode"],
-    ["m", "More: copy, move, export …"],
-    ["Del", "Delete the selected children, or else the znode"],
+    ["e", "Edit the data", WRITES],
+    ["Ctrl S", "Save the data", WRITES],
+    ["Ctrl Z", "Undo", WRITES],
+    ["Ctrl F", "Find in large data", WRITES],
+    ["n", "Create a child znode", WRITES],
+    ["m", "Open the More menu"],
+    ["Del", "Delete the selected children, or else the znode", WRITES],
     ["?", "Show this list"],
     ["Esc", "Close"],
 ];
 
-export function openHelp() {
-    const rows = KEYS.map(([keys, description]) => [
+export function openHelp(writable) {
+    const available = KEYS.filter(([, , writes]) => writable || !writes);
+    const rows = available.map(([keys, description]) => [
         element(
             "dt",
             {},
@@ -35,10 +37,10 @@ export function openHelp() {
     openDialog("Keyboard shortcuts", element("dl", { class: "keys" }, rows));
 }
 
-export function handleKeys() {
+export function handleKeys(writable) {
     const actions = {
         "/": openSearch,
-        "?": openHelp,
+        "?": () => openHelp(writable),
         t: () => document.querySelector('[data-view="tree"]').click(),
     };
     for (const key of "12345")

@@ -1,9 +1,9 @@
 // Logging in and out as a ZooKeeper user. The server keeps the password in memory, the browser only a cookie.
 
-import { send } from "./api.js";
+import { postUnbound } from "./api.js";
+import { announceLogin } from "./current_login.js";
 import { openDialog, field } from "./dialog.js";
-import { element } from "./dom.js";
-import { forgetRecent } from "./recent.js";
+import { button, element } from "./dom.js";
 
 const HINTS = {
     digest: "A wrong password is not rejected. It only leaves you without access to this user's znodes.",
@@ -16,12 +16,18 @@ export function setDefaultScheme(scheme) {
     defaultScheme = scheme;
 }
 
+/** Returns a button for a server that refuses the session. Such a server usually requires SASL. */
+export function requiredLoginButton() {
+    setDefaultScheme("sasl");
+    return button("Log in", { onclick: () => openLogin(null) });
+}
+
 /** Opens the login or logout dialog. `user` is the name of the logged-in user, or null. */
 export function openLogin(user) {
     if (user !== null) {
         openDialog("Logged in", element("p", {}, "You are logged in as ", element("strong", {}, user), "."), {
             text: "Log out",
-            run: () => send("POST", "logout", {}).then(reloadPage),
+            run: () => postUnbound("logout", {}).then(announceLogin),
         });
         return;
     }
@@ -44,13 +50,7 @@ export function openLogin(user) {
         {
             text: "Log in",
             run: () =>
-                send("POST", "login", { user: name.value, password: password.value, scheme: scheme.value }).then(reloadPage),
+                postUnbound("login", { user: name.value, password: password.value, scheme: scheme.value }).then(announceLogin),
         },
     );
-}
-
-/** Any part of the page may look different for another user. */
-function reloadPage() {
-    forgetRecent();
-    location.reload();
 }

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
+from urllib.parse import urlsplit
+
 import pytest
 
 from coord import ACL, Id, Perms, blocking
 from coord.security.sasl_settings import SaslSettings
 from coord.testing import server_in_thread
-from tests.integration.browser.console_thread import console_in_thread, expect
+from tests.integration.browser.console_thread import console_in_thread, expect, row
 
 
 @pytest.fixture(scope="module")
@@ -60,3 +63,41 @@ def test_a_sasl_login_gives_access_and_leaves_no_recent_paths(page, secured):
     expect(page.get_by_role("dialog").get_by_role("status")).to_have_text(
         "Include a slash to match full paths."
     )
+
+
+def test_a_server_that_requires_sasl_leads_to_the_login(page):
+    sasl = SaslSettings(users={"ann": "secret"}, required=True)
+    with (
+        server_in_thread(sasl=sasl, enforced_schemes=frozenset({"sasl"})) as server,
+        console_in_thread(server.connect_string) as address,
+    ):
+        page.goto(address)
+        expect(page.locator("#outage")).to_contain_text("the server requires a login")
+        expect(page.locator(".znode")).to_contain_text("The server requires a login")
+        page.locator("main").get_by_role("button", name="Log in").click()
+        expect(page.get_by_label("Scheme")).to_have_value("sasl")
+        page.get_by_label("Scheme").select_option("digest")
+        page.get_by_label("User", exact=True).fill("ann")
+        page.get_by_label("Password").fill("secret")
+        page.get_by_label("Password").press("Enter")
+        expect(page.get_by_role("dialog")).to_contain_text("The server refused the login")
+        page.get_by_label("Scheme").select_option("sasl")
+        page.get_by_label("Password").press("Enter")
+        expect(row(page, "/zookeeper")).to_be_visible()
+        expect(page.locator("#outage")).to_be_hidden()
+
+
+def test_a_read_only_console_names_its_flag_and_lists_only_working_keys(page, hosts):
+    with console_in_thread(hosts) as address:
+        page.goto(address)
+        page.get_by_role("button", name="Read-only").press("Enter")
+        expect(page.get_by_role("dialog")).to_contain_text("--writable")
+        page.keyboard.press("Escape")
+        page.keyboard.press("?")
+        expect(page.get_by_role("dialog")).to_contain_text("Focus the tree")
+        expect(page.get_by_role("dialog")).not_to_contain_text(re.compile("Edit|Save|Undo|Create|Delete"))
+    with console_in_thread(hosts, port=urlsplit(address).port, writable=True):
+        expect(page.get_by_role("button", name="New")).to_be_visible()
+        expect(page.get_by_role("button", name="Read-only")).to_have_count(0)
+        page.keyboard.press("?")
+        expect(page.get_by_role("dialog")).to_contain_text("Edit the data")

@@ -18,7 +18,6 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
-import trio
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.requests import Request
@@ -29,11 +28,12 @@ import coord
 from coord import Client, TlsSettings
 from coord.console import copies, deletions, writes
 from coord.console.arguments import read_json_body
-from coord.console.clients import ClientPool, Credentials, Logins
+from coord.console.clients import ClientPool, Credentials
 from coord.console.cluster_search import ClusterSearch
 from coord.console.endpoints import Console, ReadHandler, json_endpoint
 from coord.console.job_views import find_timetables, read_runs, read_timetable, send_job_command
 from coord.console.live import LiveUpdates
+from coord.console.logins import LoginMiddleware, Logins
 from coord.console.members import MemberMonitor
 from coord.console.recipe_views import (
     find_locks,
@@ -119,11 +119,11 @@ async def open_console(
     connect(auth)  # fail early if `hosts` is invalid
     clients = ClientPool(connect)
     members = MemberMonitor(hosts, tls)
-    console = Console(
-        hosts, clients, members, Logins(trio.current_time), auth, writable=writable, archives=archives
-    )
+    logins = Logins()
+    console = Console(hosts, clients, members, logins, auth, writable=writable, archives=archives)
+    middleware = [Middleware(SecurityMiddleware, names=names), Middleware(LoginMiddleware, logins=logins)]
     async with background_task(clients.run), background_task(members.run):
-        yield Starlette(routes=_routes(console), middleware=[Middleware(SecurityMiddleware, names=names)])
+        yield Starlette(routes=_routes(console), middleware=middleware)
 
 
 def _routes(console: Console) -> list[Route]:

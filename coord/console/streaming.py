@@ -29,6 +29,11 @@ NDJSON: Final = "application/x-ndjson"
 EVENT_STREAM: Final = "text/event-stream"
 
 
+def encode_event(event: dict[str, Any], content_type: str) -> bytes:
+    text = json.dumps(event)
+    return (f"data: {text}\n\n" if content_type.startswith(EVENT_STREAM) else f"{text}\n").encode()
+
+
 class StreamedResponse(Response):
     """Streams what `write` emits, until `write` returns. `write` is cancelled if the browser disconnects.
 
@@ -39,14 +44,13 @@ class StreamedResponse(Response):
         super().__init__(media_type=media_type, headers={"cache-control": "no-store"})
         del self.headers["content-length"]
         self._write = write
-        self._before, self._after = ("data: ", "\n\n") if media_type == EVENT_STREAM else ("", "\n")
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         send_lock = trio.Lock()
 
         async def emit(event: dict[str, Any] | bytes) -> None:
             if isinstance(event, dict):
-                event = f"{self._before}{json.dumps(event)}{self._after}".encode()
+                event = encode_event(event, self.headers["content-type"])
             async with send_lock:  # several tasks may emit at once
                 await send({"type": "http.response.body", "body": event, "more_body": True})
 

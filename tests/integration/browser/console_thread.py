@@ -32,22 +32,22 @@ WIDE, NARROW = {"width": 1000, "height": 640}, {"width": 360, "height": 640}
 
 
 @contextmanager
-def console_in_thread(hosts: str, **options: Any) -> Iterator[str]:
+def console_in_thread(hosts: str, port: int = 0, **options: Any) -> Iterator[str]:
     """Serve the console, and yield its address."""
     ready: SimpleQueue[tuple[int, trio.lowlevel.TrioToken, trio.CancelScope]] = SimpleQueue()
 
     async def serve() -> None:
         async with open_console(hosts, **options) as app, trio.open_nursery() as nursery:
-            listening = listen("127.0.0.1", 0)
-            port = listening.getsockname()[1]
+            listening = listen("127.0.0.1", port)
+            bound_port = listening.getsockname()[1]
             await nursery.start(serve_http, app, listening)
-            ready.put((port, trio.lowlevel.current_trio_token(), nursery.cancel_scope))
+            ready.put((bound_port, trio.lowlevel.current_trio_token(), nursery.cancel_scope))
 
     thread = Thread(target=trio.run, args=(serve,), daemon=True)
     thread.start()
-    port, token, scope = ready.get(timeout=WAIT_SECONDS)
+    bound_port, token, scope = ready.get(timeout=WAIT_SECONDS)
     try:
-        yield f"http://127.0.0.1:{port}/"
+        yield f"http://127.0.0.1:{bound_port}/"
     finally:
         token.run_sync_soon(scope.cancel)
         thread.join(WAIT_SECONDS)

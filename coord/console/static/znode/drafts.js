@@ -10,6 +10,11 @@ export function draftOf(path) {
     return drafts.get(path);
 }
 
+/** Returns pairs of a path and its draft. */
+export function allDrafts() {
+    return [...drafts];
+}
+
 export function keepDraft(path, draft) {
     drafts.set(path, draft);
 }

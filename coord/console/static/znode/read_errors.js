@@ -4,7 +4,7 @@ import { read } from "../api.js";
 import { goTo, parentOf } from "../routes.js";
 import { button, element } from "../dom.js";
 import { icon } from "../icons.js";
-import { openLogin } from "../login.js";
+import { openLogin, requiredLoginButton } from "../login.js";
 import { reportError } from "../notices.js";
 
 /** `user` is the logged-in user, or null. ZooKeeper does not report a wrong digest password. */
@@ -29,6 +29,7 @@ export function readError(error, path, retry, showVersions) {
             "div",
             { class: "empty" },
             element("p", {}, error.message),
+            error.kind === "auth_failed" && requiredLoginButton(),
             button("Try again", { class: "button again", onclick: retry }),
         );
     }

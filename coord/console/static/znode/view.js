@@ -39,6 +39,7 @@ export class ZnodeView {
         addEventListener("znode-key", ({ detail }) => this.onShortcut(detail));
         addEventListener("keydown", (event) => this.onSaveShortcut(event));
         live.addEventListener("znode", ({ detail }) => this.onZnodeChange(detail));
+        live.addEventListener("acl", ({ detail }) => this.onAclChange(detail));
         live.addEventListener(
             "state",
             ({ detail }) => detail.kind === "good" && this.container.querySelector(".again")?.click(),
@@ -61,6 +62,7 @@ export class ZnodeView {
             children: null,
             format: null,
             isMissing: false,
+            earlyChanges: {}, // the live events that arrived before the znode
         });
     }
 
@@ -70,6 +72,7 @@ export class ZnodeView {
         this.reset(path);
         this.container.inert = true; // the buttons still belong to the previous znode
         live.watch("znode", [path]);
+        live.watchAcl(path);
         live.watch("children", []);
         clearTimeout(this.timer);
         this.timer = setTimeout(() => this.read(), READ_DELAY);
@@ -90,6 +93,7 @@ export class ZnodeView {
             remember(path);
             if (this.znode.stat) this.draw(before?.stat);
             else this.showError(permissionDenied(this.user));
+            this.applyEarlyChanges();
         } catch (error) {
             if (error.name === "AbortError" || path !== this.path) return;
             this.container.inert = false;
@@ -115,9 +119,26 @@ export class ZnodeView {
         if (path !== this.path) return;
         if (this.editor) return this.editor.changedElsewhere(stat);
         if (this.isMissing && stat) this.read(); // it was created again
-        if (!this.znode) return;
+        if (!this.znode) {
+            this.earlyChanges.znode = { path, stat };
+            return;
+        }
         const { mzxid, aversion, pzxid } = this.znode.stat ?? {};
         if (stat?.mzxid !== mzxid || stat.aversion !== aversion || stat.pzxid !== pzxid) this.read();
+    }
+
+    onAclChange({ path, version }) {
+        if (path !== this.path) return;
+        if (!this.znode) this.earlyChanges.acl = { path, version };
+        else if (version !== (this.znode.stat?.aversion ?? null)) this.read();
+    }
+
+    /** An event that has overtaken the response may be newer than that response. */
+    applyEarlyChanges() {
+        const { znode, acl } = this.earlyChanges;
+        this.earlyChanges = {};
+        if (znode) this.onZnodeChange(znode);
+        if (acl) this.onAclChange(acl);
     }
 
     /** `before` is the Stat that is currently shown. Unchanged parts keep their selection and scroll position. */

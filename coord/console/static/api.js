@@ -43,8 +43,6 @@ export function apiUrl(name) {
 
 let binding = null; // {login, onRefusal}
 const untilLoginChanges = new AbortController();
-/** The promises of the long writes in progress. */
-export const runningWrites = new Set();
 
 /** Makes the server refuse this window's requests once the browser has another login. `onRefusal` is then called. */
 export function bindToLogin(login, onRefusal) {
@@ -125,13 +123,7 @@ export async function* readLines(name, fields, signal) {
  * Runs a long write and returns the server's final notes. `onProgress` is called with {doing, done, total}. `body` is
  * an object or a file. With a file, the other arguments go into `fields`, which become the query string.
  */
-export function runLongWrite(method, name, body, onProgress, signal, fields = {}) {
-    const write = streamLongWrite(method, name, body, onProgress, signal, fields);
-    runningWrites.add(write);
-    return write.finally(() => runningWrites.delete(write));
-}
-
-async function streamLongWrite(method, name, body, onProgress, signal, fields) {
+export async function runLongWrite(method, name, body, onProgress, signal, fields = {}) {
     const headers = { "Content-Type": "application/json" };
     const encodedBody = body instanceof Blob ? body : encodeBody(body);
     const response = await request(`${name}?${query(fields)}`, { method, headers, body: encodedBody, signal });

@@ -8,9 +8,11 @@ import { number } from "./format.js";
 
 const CONNECTION_ERRORS = ["unreachable", "connection_lost"]; // after these, the outcome of a request is unknown
 export const NOT_UNDONE = "Changes that were already made have not been undone.";
+/** For each long action that is changing znodes, the promise of the text that describes its failure, or of "". */
+export const runningWrites = new Set();
 
 /**
- * Opens a dialog. `action` describes its main button: {text, kind, isLong, run}. `run` may return a function, which
+ * Opens a dialog. `action` describes its main button: {text, kind, isLong, isRead, run}. `run` may return a function, which
  * is called after the dialog has closed and can therefore navigate. If `run` throws, the dialog stays open and shows
  * the error. With `isLong`, `run` receives (onProgress, signal): `onProgress` displays {doing, done, total}, and
  * `signal` is aborted if the user clicks Stop.
@@ -65,16 +67,25 @@ export function openDialog(title, content, action = null) {
         errorText.hidden = true;
         lastProgress = {};
         if (action.isLong) beginLongAction();
+        const outcome = runAction();
+        if (action.isLong && !action.isRead) runningWrites.add(outcome);
+        await outcome;
+        runningWrites.delete(outcome);
+        endLongAction();
+        submitButton.removeAttribute("aria-disabled");
+    }
+
+    async function runAction() {
         try {
             const next = await action.run(showProgress, running?.signal);
             dialog.close();
             next?.();
+            return "";
         } catch (error) {
             errorText.hidden = false;
             errorText.textContent = describeFailure(error);
+            return errorText.textContent;
         }
-        endLongAction();
-        submitButton.removeAttribute("aria-disabled");
     }
 
     function describeFailure(error) {

@@ -2,9 +2,9 @@
 //
 // A reload would lose unsaved edits and stop a running write. A window with either shows them instead of its views.
 
-import { readUnbound, runningWrites } from "./api.js";
+import { readUnbound } from "./api.js";
 import { currentLogin, loginChanges } from "./current_login.js";
-import { field } from "./dialog.js";
+import { field, runningWrites } from "./dialog.js";
 import { button, element } from "./dom.js";
 import { openLogin } from "./login.js";
 import { forgetRecent } from "./recent.js";
@@ -30,6 +30,8 @@ export function clearOnLoginChange(formerUser) {
 
 function replaceViews(status, edits) {
     const writes = [...runningWrites].map(writeStatus);
+    const notices = document.getElementById("notices");
+    notices.replaceChildren();
     forgetRecent();
     for (const dialog of document.querySelectorAll("dialog")) dialog.close();
     // The shortcuts and routes belong to the views.
@@ -45,16 +47,17 @@ function replaceViews(status, edits) {
     const title = element("h1", {}, "The login has changed");
     document.title = "coord";
     document.body.replaceChildren(element("main", { class: "former-login" }, title, status, writes, edits, actions));
+    document.body.append(notices); // for the notes of a write that finishes
     if (writes.length === 0 && allDrafts().length === 0) location.reload();
 }
 
-/** `write` is the promise of a long write's notes. */
+/** `write` is one of `runningWrites`. */
 function writeStatus(write) {
     const status = element("p", { role: "status" }, "A change is still running. Reloading this window would stop it.");
-    write.then(
-        (notes) => (status.textContent = ["The change has finished.", ...notes].join(" ")),
-        (error) => (status.textContent = `The change did not finish. ${error.message}`),
-    );
+    write.then((failure) => {
+        const advice = "To continue, reload as the same user, and open the same dialog again.";
+        status.textContent = failure ? `The change did not finish. ${failure} ${advice}` : "The change has finished.";
+    });
     return status;
 }
 

@@ -6,7 +6,7 @@ const DISPLAY_TIME = { good: 4000, bad: 10_000 }; // ms
 
 export function notice(text, kind = "good") {
     const toast = element("div", { class: `notice notice-${kind}`, onclick: () => toast.remove() }, text);
-    document.getElementById("notices")?.append(toast); // a window has none after the login has changed
+    document.getElementById("notices").append(toast);
     setTimeout(() => toast.remove(), DISPLAY_TIME[kind]);
 }
 

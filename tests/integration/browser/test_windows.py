@@ -14,6 +14,7 @@ from coord.security.sasl_settings import SaslSettings
 from coord.testing import server_in_thread
 from tests.integration.browser.console_thread import CHROMIUM, QUIET, console_in_thread, expect
 from tests.integration.browser.test_editor import edit, hold
+from tests.integration.browser.test_recreated_znodes import confirm, open_move
 from tests.support.waiting import WAIT_SECONDS
 
 NAME = "console.test"
@@ -133,6 +134,30 @@ def test_a_running_write_reports_its_result(profile: Any, address: str, zk: Any,
     route, response = responses[0]
     route.fulfill(response=response)
     expect(page.locator("main")).to_contain_text("The change has finished")
+
+
+def test_a_move_that_a_login_has_interrupted_says_where_the_data_is(
+    profile: Any, address: str, zk: Any, root: str
+) -> None:
+    zk.create(f"{root}/orders/a", make_parents=True)
+    page = open_window(profile, address, root)
+    responses: list[Any] = []
+
+    def delay(route: Any) -> None:
+        responses.append((route, route.fetch(**_on_loopback(route))))
+        page.evaluate("window.isCopied = true")
+
+    page.route("**/api/copy?*", delay)
+    open_move(page, address, f"{root}/orders")
+    confirm(page)
+    page.wait_for_function("() => window.isCopied")
+    log_in(open_window(profile, address, root), "bob")
+    expect(page.locator("main")).to_contain_text("A change is still running")
+    route, response = responses[0]
+    route.fulfill(response=response)
+    expect(page.locator("main")).to_contain_text("The change did not finish")
+    expect(page.locator("main")).to_contain_text(f"Do not delete {root}/orders-moved: it has all the data")
+    assert zk.children(f"{root}/orders-moved") == zk.children(f"{root}/orders") == ["a"]
 
 
 def _on_loopback(route: Any) -> dict[str, Any]:

@@ -33,6 +33,7 @@ export function openExport(path) {
     const dialog = openDialog("Export", content, {
         text: "Export",
         isLong: true,
+        isRead: true,
         onFailure: () => "No file was saved.",
         run: async (onProgress, signal) => {
             const { file, ephemerals, hidden } = await download(path, onProgress, signal);

@@ -64,8 +64,7 @@ Everyday commands:
   once                  Run a cron job on only one of several machines.
   status                List the recipes in a subtree, stuck ones first.
   locks                 List the holders and waiters of the locks in a subtree.
-  jobs                  List the scheduled jobs in a subtree, or the runs of one
-                        job.
+  jobs                  List scheduled jobs, or the runs of one job.
   members               Print the mode and the latest zxid of each server.
 
 Znodes:

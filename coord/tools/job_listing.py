@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from coord import Client, NoAuth, NoNode
@@ -19,6 +20,7 @@ from coord.recipes.timetables.layout import STATE
 from coord.recipes.timetables.timetable import skip_run_if
 from coord.tools.apscheduler_removal import remove_apscheduler_job
 from coord.tools.command_io import Output
+from coord.tools.formats import printable
 from coord.tools.hidden_paths import hidden_warning, topmost
 from coord.tools.recipe_search import RecipeSearch, ZnodeReader, is_within
 from coord.tools.results import Note
@@ -29,6 +31,7 @@ from coord.tools.scheduled_jobs import (
     TIMETABLE,
     StoredJob,
     StoredRun,
+    has_jobs_within,
     job_at,
     jobs_below,
     runs_of,
@@ -48,8 +51,9 @@ Phrase = tuple[str | int, ...]
 
 
 async def jobs(zk: Client, out: Output, path: str) -> int:
-    """Print the jobs in the subtree of `path` or, if it is a job itself, its runs. Raises `NoAuth`, after
-    printing the other jobs, if the state of a timetable's job directly below `path` may not be read."""
+    """Print the jobs below `path` or, if it is a job itself, its runs. If it has neither, or is the root,
+    search its subtree. Raises `NoAuth`, after printing the other jobs, if the state of a timetable's job
+    directly below `path` may not be read."""
     reader = ZnodeReader(zk)
     stored = await jobs_below(reader, path)
     if path in reader.hidden:
@@ -60,16 +64,12 @@ async def jobs(zk: Client, out: Output, path: str) -> int:
     lines: Sequence[JobLine | RunLine] = runs or [JobLine(job, now_ms) for job in stored]
     for line in lines:
         out(line)
-    search = RecipeSearch(zk, path, [JOBS], depth_first=True)
-    search.exclude(JOBS, path, stored)
-    deeper = _deeper_lines(path, await search.complete(out), stored) if runs is None else []
-    for line in deeper:
-        out(line)
-    if unreadable := topmost([*reader.hidden, *search.hidden]):
-        out(Note(hidden_warning("jobs", unreadable)))
-    if states := [
-        hidden for hidden in reader.hidden if parent_of(hidden) != path and hidden.endswith(f"/{STATE}")
-    ]:
+    states = [each for each in reader.hidden if parent_of(each) != path and each.endswith(f"/{STATE}")]
+    must_search = path == "/" or (runs is None and not lines and not states)
+    deeper = await _search_deeper(reader, out, path, stored) if must_search else 0
+    if reader.hidden:
+        out(Note(hidden_warning("jobs", topmost(reader.hidden))))
+    if states:
         raise NoAuth(path=min(states), operation="jobs")
     if not lines and not deeper and runs is None:
         if await zk.exists(path) is None:
@@ -79,12 +79,26 @@ async def jobs(zk: Client, out: Output, path: str) -> int:
     return 0 if lines or deeper else NO_JOBS
 
 
-def _deeper_lines(path: str, found: Sequence[StoredJob], shown: Sequence[StoredJob]) -> list[JobLine]:
-    """Return the lines of the jobs that a search has `found` below `path`, and that were not `shown` yet."""
+async def _search_deeper(reader: ZnodeReader, out: Output, path: str, shown: Sequence[StoredJob]) -> int:
+    """Print the jobs in the subtree of `path` that were not `shown` yet, and return their number."""
+
+    async def read(reader: ZnodeReader, parent: str) -> list[StoredJob]:
+        jobs = await jobs_below(reader, parent)
+        for job in jobs:
+            JobLine(job, now_ms).text()  # The search reports an impossible time, instead of ending the list.
+        return jobs
+
     now_ms = round(time.time() * 1000)
-    known = {job.path for job in shown}
-    jobs = [job for job in found if is_within(parent_of(job.path), path) and job.path not in known]
-    return [JobLine(job, now_ms, join(parent_of(job.path), "").removeprefix(join(path, ""))) for job in jobs]
+    finder = replace(JOBS, read=read).restricted(partial(has_jobs_within, path))
+    search = RecipeSearch(reader.zk, path, [finder], depth_first=True)
+    search.exclude(finder, path, shown)
+    jobs = [job for job in await search.complete(out) if not is_within(path, job.path)]
+    for job in jobs:
+        out(JobLine(job, now_ms, join(parent_of(job.path), "").removeprefix(join(path, ""))))
+    for parent, error in search.damaged.items():
+        out(Note(printable(f"warning: the jobs below {parent} are not listed, because of a record: {error}")))
+    reader.hidden.update(search.hidden)
+    return len(jobs)
 
 
 async def runs_at(reader: ZnodeReader, path: str) -> list[RunLine] | None:

@@ -15,7 +15,7 @@ from dataclasses import replace
 from coord import Client, States, Watch
 from coord.tools.command_io import Output
 from coord.tools.hidden_paths import hidden_warning
-from coord.tools.lock_search import lock_search, read_lock_status, why_not_a_lock
+from coord.tools.lock_search import LOCKS, lock_search, read_lock_status, why_not_a_lock
 from coord.tools.lock_status import LockStatus, OtherUse
 from coord.tools.recipe_search import is_within
 from coord.tools.results import Note
@@ -30,8 +30,9 @@ async def locks(zk: Client, out: Output, path: str, *, watch: bool = False) -> i
     only those at `path`, after each change. If `path` is a double barrier, print its participants."""
     if watch:
         return await _print_changes(zk, out, path, lambda status: status, with_participants=True)
-    status = await _read(zk, path, with_participants=True)
+    status = await _PathReader(zk, path, with_participants=True).read()
     search = lock_search(zk, path, depth_first=True)
+    search.exclude(LOCKS, path, ())
     below = [lock for lock in await search.complete(out) if not is_within(path, lock.path)]
     if hidden := search.hidden:
         out(Note(hidden_warning("locks", hidden)))
@@ -46,20 +47,33 @@ async def leader(zk: Client, out: Output, path: str, *, watch: bool = False) -> 
 
     if watch:
         return await _print_changes(zk, out, path, relabel)
-    return _print(out, relabel(await _read(zk, path)))
+    return _print(out, relabel(await _PathReader(zk, path).read()))
 
 
-async def _read(
-    zk: Client, path: str, watch: Watch | None = None, *, with_participants: bool = False
-) -> LockStatus:
-    """Like `read_lock_status`, but also find out whether something other than a lock uses the path."""
-    status = await read_lock_status(zk, path, watch, with_participants=with_participants)
-    if status.contenders and (reason := await why_not_a_lock(zk, status)):
-        waiters = tuple(replace(contender, holds=False) for contender in status.contenders)
-        return replace(status, contenders=waiters, other_use=OtherUse(reason))
-    if status.contenders or status.participants or status.queue_command:
-        return status
-    return replace(status, other_use=await find_other_use(zk, path))
+class _PathReader:
+    """Like `read_lock_status`, but also finds out whether something other than a lock uses the path. It
+    looks for other recipes only once, so that watching a busy lock stays cheap."""
+
+    def __init__(self, zk: Client, path: str, *, with_participants: bool = False) -> None:
+        self._zk = zk
+        self._path = path
+        self._with_participants = with_participants
+        self._has_looked = False
+        self._other_use: OtherUse | None = None
+
+    async def read(self, watch: Watch | None = None) -> LockStatus:
+        status = await read_lock_status(
+            self._zk, self._path, watch, with_participants=self._with_participants
+        )
+        if status.contenders and (reason := await why_not_a_lock(self._zk, status)):
+            waiters = tuple(replace(contender, holds=False) for contender in status.contenders)
+            return replace(status, contenders=waiters, other_use=OtherUse(reason))
+        if status.contenders or status.participants or status.queue_command:
+            return status
+        if not self._has_looked:
+            self._other_use = await find_other_use(self._zk, self._path)
+            self._has_looked = True
+        return replace(status, other_use=self._other_use)
 
 
 def _print(out: Output, status: LockStatus) -> int:
@@ -78,12 +92,10 @@ async def _print_changes(
 ) -> int:
     """Print the status now and after each change. `relabel` adapts the wording of the status."""
 
-    async def read(next_watch: Watch) -> LockStatus:
-        return await _read(zk, path, next_watch, with_participants=with_participants)
-
     def shown(status: LockStatus) -> object:
         return status.contenders, status.participants, status.queue_command, status.other_use
 
+    read = _PathReader(zk, path, with_participants=with_participants).read
     # `States` calls `read` after each watch event, and yields only if what is shown has changed.
     async with States(zk.watch(), read, shown) as states:
         async for status in states:

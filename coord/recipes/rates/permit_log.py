@@ -98,7 +98,7 @@ def usage_of(data: bytes, stat: Stat, now_ms: int) -> Usage | None:
     """Interpret the znode `STATE` by the server's timestamps. Returns None if it is not a log."""
     fields, entries = _decode(data)
     period = fields.get("period")
-    if not isinstance(period, int | float) or "monotonic_only" not in fields:
+    if not isinstance(period, int | float) or not 0 < period < math.inf or "monotonic_only" not in fields:
         return None
 
     def end_ms(entry: _Entry) -> float:

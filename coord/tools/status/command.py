@@ -3,38 +3,53 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
-from coord import Client, NoNode
+from coord import Client, NoNode, Stat
+from coord.client.compound_operations import stat_many
 from coord.recipes.once.layout import LOCK as JOB_LOCK
 from coord.tools.command_io import Output
 from coord.tools.lock_status import OtherUse
-from coord.tools.recipe_search import RecipeSearch, ZnodeReader, is_within, sample_of
+from coord.tools.recipe_search import (
+    NEARBY_SIZE,
+    RecipeSearch,
+    first_names,
+    is_within,
+    sample_of,
+)
+from coord.tools.scheduled_jobs import CELERY, has_jobs_within
 from coord.tools.status.barriers import CYCLIC_BARRIERS, DOUBLE_BARRIERS
 from coord.tools.status.groups import CLUSTERS, PARTIES, SERVICES
-from coord.tools.status.jobs import JOB, JOB_LINES
+from coord.tools.status.jobs import JOB, JOB_LINES, SINGLE_JOB_LINES
 from coord.tools.status.locks import LEASES, LOCK, LOCK_LINES, RATE_LIMITERS
 from coord.tools.status.queues import CURATOR_QUEUES, KAZOO_QUEUES, LOCK_PATHS
 from coord.tools.status.report import StatusLine, StatusReport, command_line
 from coord.wire.paths import join, parent_of
 
-_OTHER_THAN_LOCKS: Final = (
-    *(LEASES, RATE_LIMITERS, CYCLIC_BARRIERS, DOUBLE_BARRIERS, JOB_LINES),
+_OTHER_THAN_LOCKS_AND_JOBS: Final = (
+    *(LEASES, RATE_LIMITERS, CYCLIC_BARRIERS, DOUBLE_BARRIERS),
     *(KAZOO_QUEUES, CURATOR_QUEUES, LOCK_PATHS, PARTIES, SERVICES, CLUSTERS),
 )
 
 
 def status_search(zk: Client, root: str) -> RecipeSearch[StatusLine]:
     """Return a search for all recipes. Pass its results to `arrange`."""
-    return RecipeSearch(zk, root, [LOCK_LINES, *_OTHER_THAN_LOCKS], depth_first=True)
+    jobs_below = JOB_LINES.restricted(partial(has_jobs_within, root))
+    job_above = SINGLE_JOB_LINES.restricted(lambda job: is_within(root, job))
+    finders = [LOCK_LINES, jobs_below, job_above, *_OTHER_THAN_LOCKS_AND_JOBS]
+    return RecipeSearch(zk, root, finders, depth_first=True)
 
 
-def arrange(found: Sequence[StatusLine]) -> list[StatusLine]:
-    """Count the waiters of each job's lock in the job's own line, and sort the lines."""
+def arrange(found: Sequence[StatusLine], damaged: Mapping[str, str]) -> list[StatusLine]:
+    """Count the waiters of each job's lock in the job's own line, add the `damaged` paths, and sort."""
     locks = {line.path: line for line in found if line.kind == LOCK}
-    lines = []
+    lines = [
+        StatusLine("failed", "unknown", path, f"a record here or in a child has an impossible value: {error}")
+        for path, error in damaged.items()
+    ]
     for line in found:
         if line.kind == JOB:
             lines.append(_with_waiters(line, locks.pop(join(line.path, JOB_LOCK), None)))
@@ -57,7 +72,7 @@ def _with_waiters(job: StatusLine, lock: StatusLine | None) -> StatusLine:
 async def show_status(zk: Client, out: Output, path: str) -> None:
     """Print a line for each recipe at or below `path`. Raises `NoNode` if nothing is there."""
     search = status_search(zk, path)
-    lines = arrange(await search.complete(out))
+    lines = arrange(await search.complete(out), search.damaged)
     if not lines and not search.hidden and await zk.exists(path) is None:
         raise NoNode(path=path, operation="status")
     out(StatusReport(path, round(time.time() * 1000), lines, search.hidden))
@@ -65,19 +80,21 @@ async def show_status(zk: Client, out: Output, path: str) -> None:
 
 async def find_other_use(zk: Client, path: str) -> OtherUse | None:
     """Say what uses `path`, at which no lock has a contender. Returns None if nothing is known to."""
-    for line in await RecipeSearch(zk, path, _OTHER_THAN_LOCKS).nearby():
-        if is_within(path, line.path) or (line.uses_parent and parent_of(line.path) == path):
+    names = await first_names(zk, path)
+    for line in await RecipeSearch(zk, path, [SINGLE_JOB_LINES, *_OTHER_THAN_LOCKS_AND_JOBS]).nearby(names):
+        if is_within(path, line.path) or (line.uses_parent and path in _parents_of(line)):
             command = command_line("status", min(path, line.path))
             sentence = f"{path} belongs to the {line.kind} {line.path}; `{command}` shows its state"
             if line.path == path:
                 sentence = f"a {line.kind} uses {path}; `{command}` shows its state"
             return OtherUse(sentence, {"kind": line.json()["kind"], "path": line.path})
-    if await _has_ephemeral_child(ZnodeReader(zk), path):
+    stats = await stat_many(zk, sample_of(path, names)[:NEARBY_SIZE])
+    if any(isinstance(stat, Stat) and stat.ephemeral_owner for stat in stats):
         return OtherUse(f"{path} has ephemeral children that belong to no lock, such as a party's members")
     return None
 
 
-async def _has_ephemeral_child(reader: ZnodeReader, path: str) -> bool:
-    (names,) = await reader.children([path])
-    nodes = await reader.data(sample_of(path, names))
-    return any(stat.ephemeral_owner for _, stat in filter(None, nodes))
+def _parents_of(line: StatusLine) -> list[str]:
+    """A Celery app's jobs are two levels below its path."""
+    parent = parent_of(line.path)
+    return [parent, parent_of(parent)] if line.details.get("kind") == CELERY else [parent]

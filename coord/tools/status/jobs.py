@@ -7,16 +7,19 @@ from typing import Final
 
 from coord.tools.job_listing import JobLine
 from coord.tools.recipe_search import Finder, ZnodeReader
-from coord.tools.scheduled_jobs import JOBS, ONCE
+from coord.tools.scheduled_jobs import JOBS, ONCE, SINGLE_JOBS, StoredJob
 from coord.tools.status.report import StatusLine, command_line
 
 JOB: Final = "job"
 
 
-async def _read_jobs(reader: ZnodeReader, parent: str) -> list[StatusLine]:
-    jobs = await JOBS.read(reader, parent)
-    now_ms = round(time.time() * 1000)
-    return [_job_line(JobLine(job, now_ms)) for job in jobs]
+def _with_lines(finder: Finder[StoredJob]) -> Finder[StatusLine]:
+    async def read(reader: ZnodeReader, path: str) -> list[StatusLine]:
+        jobs = await finder.read(reader, path)
+        now_ms = round(time.time() * 1000)
+        return [_job_line(JobLine(job, now_ms)) for job in jobs]
+
+    return Finder(read, finder.by_names, finder.by_data, records=finder.records)
 
 
 def _job_line(line: JobLine) -> StatusLine:
@@ -25,4 +28,5 @@ def _job_line(line: JobLine) -> StatusLine:
     return StatusLine(line.state, JOB, path, line.summary, line.json(), command, line.job.kind != ONCE)
 
 
-JOB_LINES: Final = Finder(_read_jobs, JOBS.by_names, JOBS.by_data, records=JOBS.records)
+JOB_LINES: Final = _with_lines(JOBS)
+SINGLE_JOB_LINES: Final = _with_lines(SINGLE_JOBS)

@@ -51,6 +51,9 @@ class SearchWalk:
         """Do not list these znodes or anything below them, unless the walk has entered them already."""
         self._skipped.update(paths)
 
+    def skips(self, path: str) -> bool:
+        return path in self._skipped
+
     async def next_batch(self) -> list[tuple[str, list[str]]]:
         """Read the next batch of znodes. Returns the path and the child names of those that have children."""
         count = min(self._batch_size, len(self._queue))

@@ -17,7 +17,7 @@ import trio
 
 import coord
 from coord import CREATOR_ACL, NoNode
-from coord.recipes.timetables.layout import Command, RunRecord
+from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
 from coord.testing import embedded_server
 from coord.tools.job_listing import jobs
 from coord.tools.lock_listing import leader, locks
@@ -52,6 +52,7 @@ from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.test_lock_search import create_all
 from tests.integration.cli.test_views import hold, in_line, want
 from tests.support import recording
+from tests.support.proxy import open_proxy
 from tests.support.servers import Implementation, ServerProcess
 from tests.support.stored_jobs import RUNNING_RUN, job_state
 from tests.support.waiting import until
@@ -391,6 +392,11 @@ async def test_jobs_searches_the_tree(zk, turn):
     assert await jobs(zk, out, "/") == 0
     assert await jobs(zk, out, "/prod") == 0
     assert [line.split()[0] for line in out.lines] == ["report", "prod/eu/migrate", "eu/migrate"]
+    async with Once(zk, "/prod/backup").turn("v1"):
+        pass
+    out = Recorder()
+    await jobs(zk, out, "/prod")
+    assert [line.split()[0] for line in out.lines] == ["backup"]
 
 
 async def test_jobs_explains_that_the_root_has_none(zk):
@@ -504,6 +510,64 @@ async def test_an_unreadable_recipe_hides_no_other(zk, hosts):
             result = await report(zk)
     assert [line.path for line in result.lines] == ["/open"]
     assert result.hidden == ["/lease/lease_holder", "/lock", "/q"]
+
+
+@pytest.mark.parametrize(
+    ("path", "data"),
+    [
+        ("/old/bad/timetable", JobState(schedules={"every 60": Cursor(10**18)}).encode()),
+        ("/old/state", b'{"period": 1, "monotonic_only": false, "log": [["pause-1-a", 1, 0, 1, 1e30, 1]]}'),
+    ],
+)
+async def test_a_record_with_an_absurd_time_hides_no_other_recipe(zk, path, data):
+    await zk.create("/old/waiters", make_parents=True)
+    await zk.create(path, data, make_parents=True)
+    await zk.create("/new/good/timetable", job_state(), make_parents=True)
+    assert await overview(zk) == [("failed", "unknown", "/old"), ("idle", "job", "/new/good")]
+    out = Recorder()
+    assert await jobs(zk, out, "/") == 0
+    assert await leader(zk, out, "/old") == 1
+    assert any(line.startswith("new/good ") for line in out.lines)
+
+
+async def test_an_unreadable_sibling_does_not_change_the_exit_status(zk, hosts):
+    async with coord.connect(hosts, auth=[("digest", "ann:secret")]) as ann:
+        await ann.create("/a-__lock__", acl=CREATOR_ACL)
+    assert await leader(zk, Recorder(), "/a") == 1
+
+
+@pytest.mark.parametrize(
+    ("command", "path"),
+    [
+        (leader, "/users/7"),
+        (leader, "/users/7/history/mutex"),
+        (locks, "/users"),
+        (show_status, "/users/7"),
+        (show_status, "/photos"),
+    ],
+)
+async def test_large_znodes_beside_the_path_are_not_downloaded(zk, hosts, command, path):
+    await zk.create("/users/7/history/mutex", make_parents=True)
+    await zk.create("/photos")
+    for number in range(10, 30):
+        await zk.create(f"/users/{number}", bytes(100_000))
+        await zk.create(f"/photos/{number}", bytes(100_000))
+    assert await bytes_received(hosts, command, path) < 250_000
+
+
+async def bytes_received(hosts, command, path):
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts) as zk:
+        await command(zk, Recorder(), path)
+        return proxy.reply_bytes
+
+
+async def test_deleting_its_state_ends_the_pause_of_a_limiter(zk, tasks):
+    limiter = RateLimiter(zk, "/r", 10, 1)
+    await limiter.pause(3600)
+    tasks.start_soon(limiter.acquire)
+    await line_with(zk, "paused .*; 1 client waiting")
+    await zk.delete("/r/state")
+    await line_with(zk, "[01] of 10 permits used in the last 1 s")
 
 
 async def requests_of(hosts, command, path):

@@ -29,14 +29,15 @@ from coord import Client, TlsSettings
 from coord.console import copies, deletions, writes
 from coord.console.arguments import read_json_body
 from coord.console.clients import ClientPool, Credentials
-from coord.console.cluster_search import ClusterSearch
 from coord.console.endpoints import Console, ReadHandler, json_endpoint
 from coord.console.job_views import find_timetables, read_runs, read_timetable, send_job_command
 from coord.console.live import LiveUpdates
 from coord.console.logins import LoginMiddleware, Logins
 from coord.console.members import MemberMonitor
 from coord.console.recipe_views import (
+    find_clusters,
     find_locks,
+    find_recipes,
     read_cluster,
     read_lock,
     release_lock,
@@ -178,12 +179,13 @@ def _read_routes(console: Console) -> list[Route]:
         Route("/api/versions", history_endpoint(console)),
         Route("/api/export", console.stream_endpoint(export)),
         Route("/api/search", console.stream_endpoint(search)),
+        Route("/api/status", console.stream_endpoint(find_recipes)),
         Route("/api/locks", console.stream_endpoint(find_locks)),
         read_route("/api/lock", read_lock),
         Route("/api/timetables", console.stream_endpoint(find_timetables)),
         read_route("/api/timetable", read_timetable),
         read_route("/api/runs", read_runs),
-        read_route("/api/clusters", ClusterSearch().find),
+        Route("/api/clusters", console.stream_endpoint(find_clusters)),
         read_route("/api/cluster", read_cluster),
     ]
 

@@ -9,6 +9,7 @@ from typing import Any
 from coord import Client, NoNode
 from coord.console.arguments import get_str, invalid_argument
 from coord.console.errors import ApiError
+from coord.console.recipe_views import stream_search
 from coord.console.streaming import Emit
 from coord.tools.hidden_paths import paths_json
 from coord.tools.job_listing import JOB_COMMANDS, JobLine, control_job, run_id, runs_at, skip_shown_run
@@ -20,13 +21,11 @@ from coord.tools.scheduled_jobs import (
 
 
 async def find_timetables(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
-    """Emit ``{"path": …, "seen": count}`` for each parent of scheduled jobs, then ``{"end": "all"}``."""
+    """Emit ``{"path": …}`` for each parent of scheduled jobs."""
     search = RecipeSearch(zk, get_str(query, "below", "/"), [JOBS])
-    while not search.is_done:
-        for parent in dict.fromkeys(job.parent for job in await search.next_batch()):
-            await emit({"path": parent, "seen": search.seen})
-        await emit({"seen": search.seen})
-    await emit({"seen": search.seen, "end": "all", **paths_json("hidden", search.hidden)})
+    await stream_search(
+        search, emit, lambda jobs: ({"path": parent} for parent in dict.fromkeys(job.parent for job in jobs))
+    )
 
 
 async def read_timetable(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:

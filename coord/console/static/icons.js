@@ -17,6 +17,7 @@ const PATHS = {
     lock: "M8 11V8a4 4 0 0 1 8 0v3M5.5 11h13v9h-13zM12 14.5v2",
     more: "M6 12h.01M12 12h.01M18 12h.01",
     plus: "M12 5v14M5 12h14",
+    pulse: "M3 12h4l3-7 4 14 3-7h4",
     search: "M10.5 17a6.5 6.5 0 1 0 0-13 6.5 6.5 0 0 0 0 13zM15.5 15.5L20 20",
     servers: "M4 5h16v6H4zM4 13h16v6H4zM7.5 8h.01M7.5 16h.01",
     trash: "M5 7h14M10 7V4h4v3M7 7l1 13h8l1-13",

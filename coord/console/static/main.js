@@ -10,6 +10,7 @@ import { JobsPage } from "./pages/jobs.js";
 import { KafkaPage } from "./pages/kafka.js";
 import { LocksPage } from "./pages/locks.js";
 import { MembersPage } from "./pages/members.js";
+import { StatusPage } from "./pages/status.js";
 import { TreePage } from "./tree/page.js";
 
 const main = document.getElementById("main");
@@ -19,6 +20,7 @@ const pages = {
     jobs: () => new JobsPage(info),
     kafka: () => new KafkaPage(),
     members: () => new MembersPage(),
+    status: () => new StatusPage(),
 };
 const createdPages = {};
 const treeTab = document.querySelector('[data-view="tree"]');

@@ -22,7 +22,7 @@ from coord.tools.recipe_search import (
 )
 from coord.tools.scheduled_jobs import CELERY, has_jobs_within
 from coord.tools.status.barriers import CYCLIC_BARRIERS, DOUBLE_BARRIERS
-from coord.tools.status.groups import CLUSTERS, PARTIES, SERVICES
+from coord.tools.status.groups import CLUSTER_LINES, PARTIES, SERVICES
 from coord.tools.status.jobs import JOB, JOB_LINES, SINGLE_JOB_LINES
 from coord.tools.status.locks import LEASES, LOCK, LOCK_LINES, RATE_LIMITERS
 from coord.tools.status.queues import CURATOR_QUEUES, KAZOO_QUEUES, LOCK_PATHS
@@ -31,7 +31,7 @@ from coord.wire.paths import join, parent_of
 
 _OTHER_THAN_LOCKS_AND_JOBS: Final = (
     *(LEASES, RATE_LIMITERS, CYCLIC_BARRIERS, DOUBLE_BARRIERS),
-    *(KAZOO_QUEUES, CURATOR_QUEUES, LOCK_PATHS, PARTIES, SERVICES, CLUSTERS),
+    *(KAZOO_QUEUES, CURATOR_QUEUES, LOCK_PATHS, PARTIES, SERVICES, CLUSTER_LINES),
 )
 
 

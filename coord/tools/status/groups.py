@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from coord import Stat
@@ -92,16 +92,36 @@ def _cluster_candidate(path: str, names: Sequence[str]) -> str | None:
     return parent_of(path) if path.endswith(CONTROLLER) and not names else None
 
 
-async def _read_cluster(reader: ZnodeReader, path: str) -> list[StatusLine]:
+@dataclass(frozen=True)
+class Cluster:
+    path: str
+
+
+async def _recognize_cluster(reader: ZnodeReader, path: str) -> list[Cluster]:
+    """Look for a valid record, without reading the state of any partition."""
     zk = reader.zk
     chroot = path.rstrip("/")
     if await zk.exists(chroot + BROKERS) is None:
         return []
     brokers = await BrokerRegistry(zk, chroot).brokers()
-    report = await Inspector(zk, chroot).report(None)
-    has_record = report.view.topics or any(broker.info for broker in brokers.values())
-    if not has_record and await read_controller_epoch(zk, chroot) is None:
+    has_record = (
+        any(broker.info for broker in brokers.values())
+        or await Inspector(zk, chroot).records(None)
+        or await read_controller_epoch(zk, chroot) is not None
+    )
+    return [Cluster(path)] if has_record else []
+
+
+CLUSTERS: Final = Finder(_recognize_cluster, _cluster_candidate, records=(TOPICS.lstrip("/"),))
+
+
+async def _read_cluster(reader: ZnodeReader, path: str) -> list[StatusLine]:
+    if not await CLUSTERS.read(reader, path):
         return []
+    zk = reader.zk
+    chroot = path.rstrip("/")
+    brokers = await BrokerRegistry(zk, chroot).brokers()
+    report = await Inspector(zk, chroot).report(None)
     controllers = await read_ephemeral_children(zk, path, [CONTROLLER.lstrip("/")], "controller")
     controller = controllers[0] if controllers and report.controller is not None else None
     facts = ["no controller", counted(len(brokers), "broker")]
@@ -122,4 +142,4 @@ async def _read_cluster(reader: ZnodeReader, path: str) -> list[StatusLine]:
     return [StatusLine(state, "broker cluster", path, "; ".join(facts), details, command)]
 
 
-CLUSTERS: Final = Finder(_read_cluster, _cluster_candidate, records=(TOPICS.lstrip("/"),))
+CLUSTER_LINES: Final = Finder(_read_cluster, CLUSTERS.by_names, records=CLUSTERS.records)

@@ -59,7 +59,7 @@ def test_an_invalid_chroot_is_named(page, address):
     expect(page.get_by_role("note")).to_contain_text("Cannot read /team//kafka.")
 
 
-def test_a_search_that_skips_a_long_queue_still_has_a_result(page):
+def test_a_search_through_a_long_queue_has_a_result(page):
     with server_in_thread() as server, blocking.connect(server.connect_string) as zk:
         transaction = zk.transaction()
         transaction.create("/queue")
@@ -68,5 +68,26 @@ def test_a_search_that_skips_a_long_queue_still_has_a_result(page):
         transaction.commit()
         with console_in_thread(server.connect_string) as address:
             page.goto(f"{address}#/kafka")
-            expect(page.get_by_role("note")).to_contain_text("at or below /queue.")
-            expect(page.get_by_role("heading", name="No Kafka brokers found")).to_be_visible()
+            expect(page.get_by_text("The last search found no Kafka clusters.")).to_be_visible()
+
+
+def test_dead_brokers_neither_lead_nor_are_in_sync(page, address, zk, root):
+    blocking.Topics(zk, root).create("orders", {0: [1, 2]})
+    state = b'{"controller_epoch":1,"leader":1,"version":1,"leader_epoch":0,"isr":[1,2]}'
+    zk.create(f"{root}/brokers/topics/orders/partitions/0/state", state, make_parents=True)
+    registry = blocking.BrokerRegistry(zk, root)
+    cells = page.get_by_role("cell")
+    with registry.register(blocking.BrokerInfo(1)):
+        page.goto(f"{address}#/kafka{root}")
+        page.locator(".topic-name").click()
+        expect(cells).to_have_text(["0", "1", "1, 2", "1"])
+    expect(cells).to_have_text(["0", "none", "1, 2", "none"])
+
+
+def test_further_clusters_are_links(page, address, zk, root):
+    for number in range(21):
+        zk.ensure_path(f"{root}/{number:02}/brokers/ids")
+        zk.create(f"{root}/{number:02}/controller_epoch", b"1")
+    page.goto(f"{address}#/kafka")
+    page.get_by_role("link", name=f"Show the cluster in {root}/20").click()
+    expect(page.locator(".cluster .page-head h2")).to_have_text([f"Cluster in {root}/20"])

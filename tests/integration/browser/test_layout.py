@@ -18,7 +18,7 @@ def test_children_are_aligned_in_columns(page: Any, address: str, zk: Any, root:
 
 def test_the_message_for_no_locks_is_centered(page: Any, address: str) -> None:
     page.goto(f"{address}#/locks")
-    box = page.get_by_text("No locks are held").bounding_box()
+    box = page.get_by_text("found no locks").bounding_box()
     assert abs(box["x"] + box["width"] / 2 - WIDE["width"] / 2) < 20
 
 

@@ -7,12 +7,14 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
+from uuid import UUID
 
 import pytest
 
 from coord import blocking
 from coord.console import live, members
 from coord.recipes import CURATOR, KAZOO
+from coord.recipes.semaphore.layout import semaphore_paths
 from coord.testing import server_in_thread
 from tests.integration.browser.console_thread import NARROW, console_in_thread, expect
 from tests.integration.browser.test_editor import hold
@@ -133,6 +135,41 @@ def test_a_card_follows_a_semaphore(page: Any, address: str, zk: Any, root: str,
         expect(card).to_contain_text("1 waiting")
         expect(card.locator(".holder")).to_have_count(1)
     expect(card).to_contain_text("not held")
+
+
+def test_an_opened_list_of_waiters_stays_open(page: Any, address: str, zk: Any, root: str) -> None:
+    for _ in range(8):
+        zk.create(f"{root}/{GUID}__lock__", ephemeral=True, sequential=True)
+    page.goto(f"{address}#/locks")
+    card = page.locator(".lock", has_text=root)
+    card.get_by_text("2 more").press("Enter")
+    zk.create(f"{root}/{GUID}__lock__", b"newcomer", ephemeral=True, sequential=True)
+    expect(card.get_by_text("3 more")).to_be_focused()
+    expect(card.get_by_text("newcomer")).to_be_visible()
+
+
+@pytest.mark.parametrize("layout", [KAZOO, CURATOR], ids=["kazoo", "curator"])
+def test_a_card_follows_a_semaphore_without_holders(
+    page: Any, address: str, zk: Any, root: str, layout: Any
+) -> None:
+    paths = semaphore_paths(layout, f"{root}/gpu")
+    zk.ensure_path(paths.permits)
+    zk.ensure_path(paths.queue)
+    name = f"{GUID}__lock__" if layout is KAZOO else f"_c_{UUID(GUID)}-lock-"
+    first = zk.create(f"{paths.queue}/{name}", b"first", ephemeral=True, sequential=True)
+    page.goto(f"{address}#/locks{root}/gpu")
+    card = page.locator(".lock")
+    expect(card).to_contain_text("not held")
+    expect(card).to_contain_text("1 waiting")
+    page.route("**/api/locks?*", lambda route: route.abort())  # only watches can update the card
+    try:
+        zk.create(f"{paths.queue}/{name}", b"second", ephemeral=True, sequential=True)
+        expect(card).to_contain_text("2 waiting")
+        zk.delete(first)
+        expect(card).to_contain_text("1 waiting")
+        expect(card.locator(".holder")).to_have_count(0)
+    finally:
+        page.unroute_all()
 
 
 def test_the_filter_of_clients_says_if_it_covers_only_some(

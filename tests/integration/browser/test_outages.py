@@ -22,7 +22,7 @@ def server() -> Iterator[Any]:
 def test_locks_are_marked_as_stale_and_recover(page: Any, server: Any) -> None:
     with console_in_thread(server.connect_string) as address:
         page.goto(f"{address}#/locks")
-        expect(page.get_by_text("No locks are held")).to_be_visible()
+        expect(page.get_by_text("found no locks")).to_be_visible()
         page.route("**/api/locks?*", lambda route: route.abort())
         try:
             server.stop()

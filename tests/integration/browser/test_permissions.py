@@ -23,11 +23,11 @@ def secured():
             yield address
 
 
-@pytest.mark.parametrize("view", ["locks", "jobs", "kafka"])
+@pytest.mark.parametrize("view", ["locks", "jobs", "kafka", "status"])
 def test_a_view_names_what_acls_hide(page, secured, view):
     page.goto(f"{secured}#/{view}")
     expect(page.get_by_role("note")).to_contain_text("at or below /billing.")
-    expect(page.locator(".empty")).to_have_count(0)
+    expect(page.locator(".empty:visible")).to_have_count(0)
 
 
 def test_the_search_names_what_acls_hide(page, secured):

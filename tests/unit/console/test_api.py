@@ -346,10 +346,10 @@ async def test_release_deletes_only_the_holder_that_the_page_showed(
 
 
 async def test_kafka_is_found_below_any_znode(page: httpx2.AsyncClient, zk: coord.Client) -> None:
-    assert (await page.get("api/clusters")).json() == {"clusters": []}
+    assert [line for line in await lines(page, "api/clusters") if "path" in line] == []
     async with BrokerRegistry(zk, "/kafka").register(BrokerInfo(1, [("PLAINTEXT", "db1", 9092)])):
         await Topics(zk, "/kafka").create("orders", assign([1], partitions=1, replication=1))
-        assert (await page.get("api/clusters")).json() == {"clusters": ["/kafka"]}
+        assert [line["path"] for line in await lines(page, "api/clusters") if "path" in line] == ["/kafka"]
         cluster = (await page.get("api/cluster?chroot=/kafka")).json()
     assert [broker["endpoints"] for broker in cluster["brokers"]] == [["PLAINTEXT://db1:9092"]]
     partition = {"number": 0, "leader": None, "replicas": [1], "isr": []}

@@ -8,7 +8,6 @@ import weakref
 import pytest
 
 import coord
-from coord.console.cluster_search import ClusterSearch
 from coord.console.znodes import ChildListCache
 from coord.testing import EmbeddedServer
 
@@ -16,12 +15,10 @@ from coord.testing import EmbeddedServer
 @pytest.mark.slow
 async def test_a_closed_client_is_freed_with_its_lists(server: EmbeddedServer, zk: coord.Client) -> None:
     child_lists = ChildListCache()
-    cluster_search = ClusterSearch()
 
     async def visit() -> weakref.ref[coord.Client]:
         async with coord.connect(server.connect_string) as visitor:
             await child_lists.get(visitor, "/")
-            await cluster_search.find(visitor, {})
         return weakref.ref(visitor)
 
     kept = await child_lists.get(zk, "/")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 
 import pytest
-import trio
 
 from coord import ACL, Id, Perms
 from coord.recipes import Topics
@@ -16,17 +15,16 @@ PRIVATE = [ACL(Perms.ALL, Id("digest", "billing:hash"))]
 
 
 @pytest.mark.parametrize(
-    "route", ["locks", "timetables", "search?text=x", "search?text=x&data=1", "clusters"]
+    "route", ["locks", "timetables", "search?text=x", "search?text=x&data=1", "clusters", "status"]
 )
 async def test_a_search_names_what_acls_hide(page, zk, route):
     assert "hidden" not in (await page.get(f"api/{route}")).text
     await zk.create("/billing", acl=PRIVATE)
-    await trio.sleep(61)  # The cached clusters expire.
     last = (await page.get(f"api/{route}")).text.splitlines()[-1]
     assert json.loads(last)["hidden"] == {"paths": ["/billing"], "total": 1}
 
 
-@pytest.mark.parametrize("route", ["locks", "timetables", "search?text=x", "clusters"])
+@pytest.mark.parametrize("route", ["locks", "timetables", "search?text=x", "clusters", "status"])
 async def test_an_unreadable_root_is_named(page, zk, route):
     await zk.set_acl("/", PRIVATE)
     last = (await page.get(f"api/{route}")).text.splitlines()[-1]
@@ -39,30 +37,40 @@ async def test_an_unreadable_job_does_not_fail_its_timetable(page, zk):
     assert (await page.get("api/timetable?path=/jobs")).json()["hidden"]["paths"] == [state]
 
 
-async def test_clusters_are_cached_for_each_login(page, zk):
-    await zk.ensure_path("/team/kafka/brokers/ids")
+async def create_cluster(zk, chroot):
+    await zk.ensure_path(f"{chroot}/brokers/ids")
+    await zk.create(f"{chroot}/controller_epoch", b"1")
+
+
+async def clusters(page):
+    lines = map(json.loads, (await page.get("api/clusters")).text.splitlines())
+    return [line["path"] for line in lines if "path" in line]
+
+
+async def test_each_login_finds_its_own_clusters(page, zk):
+    await create_cluster(zk, "/team/kafka")
     await zk.add_auth("digest", "ann:secret")
     await zk.set_acl("/team", [ACL(Perms.ALL, Id("auth", ""))])
     await page.post("api/login", json={"user": "ann", "password": "secret"})
-    assert (await page.get("api/clusters")).json() == {"clusters": ["/team/kafka"]}
-    await zk.ensure_path("/team/new/brokers/ids")
-    assert (await page.get("api/clusters")).json() == {"clusters": ["/team/kafka"]}
-    assert (await page.get("api/clusters?fresh=1")).json() == {"clusters": ["/team/kafka", "/team/new"]}
+    assert await clusters(page) == ["/team/kafka"]
+    await create_cluster(zk, "/team/new")
+    assert await clusters(page) == ["/team/kafka", "/team/new"]
     assert "kafka" in (await page.get("api/children?path=/team")).text
     await page.post("api/login", json={"user": "ann", "password": "wrong"})
-    assert (await page.get("api/clusters")).json()["clusters"] == []
+    assert await clusters(page) == []
     assert (await page.get("api/children?path=/team")).status_code == 403
 
 
-async def test_the_search_for_clusters_names_the_wide_znodes_that_it_skips(page, zk):
-    await zk.ensure_path("/team/kafka/brokers/ids")
+async def test_clusters_are_found_at_any_depth_and_only_with_evidence(page, zk):
+    await create_cluster(zk, "/team/prod/kafka")
+    await zk.ensure_path("/insurance/brokers/ids")
     transaction = zk.transaction()
     transaction.create("/queue")
     for number in range(1000):
         transaction.create(f"/queue/{number}")
     await transaction.commit()
-    found = (await page.get("api/clusters")).json()
-    assert found == {"clusters": ["/team/kafka"], "skipped": {"paths": ["/queue"], "total": 1}}
+    await create_cluster(zk, "/queue/999")
+    assert await clusters(page) == ["/queue/999", "/team/prod/kafka"]
 
 
 async def test_a_cluster_names_its_unreadable_topics_and_moves(page, zk):
@@ -93,10 +101,8 @@ async def test_an_invalid_chroot_or_scheme_is_refused(page):
 async def test_many_clusters_on_the_second_level_do_not_bury_the_others(page, zk):
     deep = [f"/ci/{number:02}" for number in range(11)]
     for chroot in [*deep, "/kafka"]:
-        await zk.ensure_path(f"{chroot}/brokers/ids")
-    found = (await page.get("api/clusters")).json()
-    assert found["clusters"] == ["/kafka", *deep[:10]]
-    assert found["skipped"]["paths"] == deep[10:]
+        await create_cluster(zk, chroot)
+    assert await clusters(page) == ["/kafka", *deep]
 
 
 @pytest.mark.parametrize(

@@ -1,83 +1,67 @@
 // The "Jobs" view: the jobs of Timetable, Once, Celery and APScheduler, with their next and last runs.
 // With the path of a job in its URL, the view shows the runs of that job instead.
 
-import { read, readLines } from "../api.js";
-import { button, element } from "../dom.js";
-import { live } from "../live.js";
-import { count, number } from "../format.js";
-import { hiddenNotes } from "../partial.js";
+import { read } from "../api.js";
+import { element } from "../dom.js";
+import { count } from "../format.js";
+import { keepCards } from "./in_place.js";
 import { JobCard } from "./job_card.js";
 import { JobRuns } from "./job_runs.js";
-import { Poller } from "./poller.js";
+import { nothingFound, ViewSearch } from "./view_search.js";
 
 export class JobsPage {
     /** The argument is the response of /api/console. */
     constructor({ writable }) {
         this.writable = writable;
-        this.status = element("p", { class: "soft", role: "status" });
-        this.list = element("div", {});
-        const searchButton = button("Search again", { onclick: () => this.show() });
-        const head = element("div", { class: "page-head" }, element("h1", {}, "Jobs"), this.status, searchButton);
+        this.list = element("div");
+        this.empty = nothingFound("jobs", "The jobs of Timetable, Once, “coord once”, Celery and APScheduler appear here.");
         this.container = element("section", { class: "page" });
-        this.poller = new Poller(this.container, () => {
-            if (this.runs.path) return this.runs.refresh();
-            return this.isComplete ? this.refresh() : this.search();
-        });
-        this.notes = element("div");
-        this.overview = [head, this.notes, this.list];
+        this.search = new ViewSearch(this, "timetables", "jobs");
+        const { status, controls, poller, notes } = this.search;
+        this.head = element("div", { class: "page-head" }, element("h1", {}, "Jobs"), status, controls);
         this.runs = new JobRuns();
-        this.container.append(head, this.runs.head, this.poller.warning, this.notes, this.list, this.runs.body);
+        this.container.append(this.head, this.runs.head, poller.warning, notes, this.list, this.empty, this.runs.body);
         this.cards = new Map(); // path of the timetable -> JobCard
-        live.addEventListener("outage", () => (this.isComplete = false));
     }
 
-    show(path = "/") {
+    show(path) {
         const job = path === "/" ? null : path;
         this.runs.select(job);
-        for (const part of this.overview) part.hidden = job !== null;
-        if (job) this.searching?.abort();
-        this.isComplete = false;
-        return this.poller.start();
+        this.head.hidden = job !== null;
+        return this.search.start(job === null ? "/" : null);
     }
 
     hide() {
-        this.poller.stop();
-        this.searching?.abort();
+        this.search.stop();
     }
 
-    /** Finds all timetables. The cards of the previous search stay until the first result arrives. */
-    async search() {
-        this.searching?.abort();
-        const { signal } = (this.searching = new AbortController());
-        let isFirst = true;
-        for await (const { path, seen, end, hidden } of readLines("timetables", {}, signal)) {
-            if (isFirst) {
-                this.cards.clear();
-                this.list.replaceChildren();
-            }
-            isFirst = false;
-            this.notes.replaceChildren(...hiddenNotes("jobs", hidden));
-            if (path) await this.draw(path, signal);
-            this.status.textContent = end
-                ? `${count(this.cards.size, "group")} of jobs in ${count(seen, "znode")}`
-                : `searched ${number(seen)} znodes …`;
-        }
-        if (this.cards.size === 0 && !this.notes.hasChildNodes()) this.list.replaceChildren(emptyMessage());
-        this.isComplete = true;
+    clear() {
+        keepCards(this.list, this.cards, []);
+        this.empty.hidden = true;
+    }
+
+    async add({ path }, { signal }) {
+        if (this.cards.has(path)) return;
+        const card = new JobCard(path, this);
+        card.update(await read("timetable", { path }, signal));
+        this.cards.set(path, card);
+        this.list.append(card.container);
+        this.empty.hidden = true;
+    }
+
+    finish({ lines, last }) {
+        keepCards(
+            this.list,
+            this.cards,
+            lines.map(({ path }) => path),
+        );
+        this.empty.hidden = this.cards.size > 0 || Boolean(last.hidden);
+        return `${count(this.cards.size, "group")} of jobs`;
     }
 
     refresh() {
-        return Promise.all([...this.cards.keys()].map((path) => this.draw(path, this.searching.signal)));
-    }
-
-    async draw(path, signal) {
-        const response = await read("timetable", { path }, signal);
-        if (!this.cards.has(path)) {
-            const card = new JobCard(path, this);
-            this.cards.set(path, card);
-            this.list.append(card.container);
-        }
-        this.cards.get(path).update(response);
+        if (this.runs.path) return this.runs.refresh();
+        return Promise.all([...this.cards].map(async ([path, card]) => card.update(await read("timetable", { path }))));
     }
 
     /** Whether the pointer is on the buttons of a job, which must then stay where they are. */
@@ -90,13 +74,4 @@ export class JobsPage {
         this.pointedButtons = buttons;
         if (buttons === null) for (const card of this.cards.values()) card.catchUp();
     }
-}
-
-function emptyMessage() {
-    return element(
-        "div",
-        { class: "empty" },
-        element("p", {}, "There are no jobs."),
-        element("p", {}, "The jobs of Timetable, Once, “coord once”, Celery and APScheduler appear here."),
-    );
 }

@@ -4,10 +4,12 @@ import { read } from "../api.js";
 import { field } from "../dialog.js";
 import { button, element } from "../dom.js";
 import { count, number } from "../format.js";
-import { hiddenNotes, partialNote, pathList } from "../partial.js";
-import { goTo } from "../routes.js";
-import { Poller } from "./poller.js";
+import { hiddenNotes, partialNote } from "../partial.js";
+import { goTo, linkTo } from "../routes.js";
+import { keepCards } from "./in_place.js";
+import { nothingFound, ViewSearch } from "./view_search.js";
 
+const CLUSTERS_SHOWN = 20; // each is read at every poll, so further ones are only links
 const TOPICS_SHOWN = 200;
 const PROBLEMS_SHOWN = 20;
 
@@ -15,10 +17,17 @@ export class KafkaPage {
     constructor() {
         this.container = element("section", { class: "page" });
         this.list = element("div");
-        this.poller = new Poller(this.container, () => this.refresh());
+        this.allLink = element("a", { href: linkTo("kafka") }, "All clusters");
+        this.empty = nothingFound(
+            "Kafka clusters",
+            "Brokers appear here when they register in /brokers/ids, either at the root or under a chroot such as /kafka.",
+        );
         this.input = element("input", { placeholder: "/team/prod/kafka", autocapitalize: "off", spellcheck: "false" });
-        this.container.append(this.poller.warning, this.list, this.chrootForm());
-        this.open = new Set(); // names of the opened topics
+        this.search = new ViewSearch(this, "clusters", "clusters");
+        const { status, controls, poller, notes } = this.search;
+        const head = element("div", { class: "page-head" }, element("h1", {}, "Kafka"), this.allLink, status, controls);
+        this.container.append(head, poller.warning, notes, this.list, this.empty, this.chrootForm());
+        this.cards = new Map(); // chroot -> ClusterCard
     }
 
     chrootForm() {
@@ -26,55 +35,76 @@ export class KafkaPage {
             event.preventDefault();
             goTo("kafka", this.input.value.trim().replace(/^\/*/, "/"));
         };
-        const searchAgain = () => {
-            this.skipsCache = true;
-            if (this.path === "/") this.show("/");
-            else goTo("kafka");
-        };
         return element(
             "form",
             { class: "chroot-form", onsubmit },
             field("Chroot", this.input),
             button("Show", { type: "submit" }),
-            button("Search again", { onclick: searchAgain }),
-            element("p", { class: "soft" }, "The search covers two levels below the root. Enter any other chroot here."),
         );
     }
 
     /** Shows the cluster whose chroot is `path`, or searches for clusters if it is "/". */
     show(path) {
-        this.path = path;
-        this.input.value = path === "/" ? "" : path;
-        this.drawn = null;
-        this.list.replaceChildren(
-            element("p", { class: "empty", "aria-busy": true }, "Looking for brokers …"),
-        );
-        return this.poller.start();
+        const isSearch = path === "/";
+        this.input.value = isSearch ? "" : path;
+        this.allLink.hidden = isSearch;
+        this.chroot = isSearch ? null : path;
+        this.search.forget();
+        return this.search.start(isSearch ? path : null);
     }
 
     hide() {
-        this.poller.stop();
+        this.search.stop();
     }
 
-    async refresh() {
-        const { path } = this;
-        const { clusters, hidden, skipped } = path === "/" ? await this.search() : { clusters: [path] };
-        const details = await Promise.all(clusters.map(readCluster));
-        if (path !== this.path) return;
-        const text = JSON.stringify([details, hidden, skipped]);
-        if (text === this.drawn) return; // redrawing would lose the user's text selection
-        this.drawn = text;
-        const notes = hiddenNotes("clusters", hidden);
-        if (skipped) notes.push(partialNote(`A limit of the search hides any clusters at or below ${pathList(skipped)}.`));
-        const parts = details.flatMap((cluster) => this.cluster(cluster));
-        if (!parts.length && !hidden) parts.push(emptyMessage());
-        this.list.replaceChildren(...notes, ...parts);
+    clear() {
+        keepCards(this.list, this.cards, []);
+        this.empty.hidden = true;
+        if (this.chroot) this.appendCard(this.chroot);
     }
 
-    search() {
-        const fresh = this.skipsCache ? 1 : 0;
-        this.skipsCache = false;
-        return read("clusters", { fresh });
+    async add({ path }) {
+        if (!this.cards.has(path)) await this.appendCard(path).update(this.cards.size <= CLUSTERS_SHOWN);
+    }
+
+    appendCard(chroot) {
+        const card = new ClusterCard(chroot);
+        this.cards.set(chroot, card);
+        this.list.append(card.container);
+        this.empty.hidden = true;
+        return card;
+    }
+
+    finish({ lines, last }) {
+        const found = new Set(lines.map(({ path }) => path));
+        const remaining = [...this.cards.keys()].filter((path) => found.has(path));
+        keepCards(this.list, this.cards, remaining);
+        this.empty.hidden = found.size > 0 || Boolean(last.hidden);
+        return count(found.size, "cluster");
+    }
+
+    refresh() {
+        return Promise.all([...this.cards.values()].map((card, index) => card.update(index < CLUSTERS_SHOWN)));
+    }
+}
+
+class ClusterCard {
+    container = element("div", { class: "cluster" });
+    open = new Set(); // names of the opened topics
+    #drawn = null;
+
+    constructor(chroot) {
+        this.chroot = chroot;
+    }
+
+    /** Reads and shows the cluster if `isShown`, and otherwise shows a link to it. */
+    async update(isShown) {
+        const cluster = isShown ? await readCluster(this.chroot) : null;
+        const text = JSON.stringify(cluster);
+        if (text === this.#drawn) return; // redrawing would lose the user's text selection
+        this.#drawn = text;
+        const link = element("a", { href: linkTo("kafka", this.chroot) }, `Show the cluster in ${this.chroot}`);
+        this.container.replaceChildren(...(cluster ? this.cluster(cluster) : [link]));
     }
 
     cluster({ chroot, error, exists, hidden, brokers, dead_brokers: dead, controller, problems, topics }) {
@@ -92,7 +122,7 @@ export class KafkaPage {
             element(
                 "div",
                 { class: "page-head" },
-                element("h1", {}, chroot ? `Kafka in ${chroot}` : "Kafka"),
+                element("h2", {}, `Cluster in ${chroot || "/"}`),
                 element("p", { class: "soft" }, summary.join(" · ")),
                 controller === null && element("span", { class: "badge badge-bad" }, "no controller"),
                 badges(partitions),
@@ -239,17 +269,4 @@ function table(partitions) {
         ),
     );
     return element("table", {}, element("thead", {}, element("tr", {}, head)), element("tbody", {}, rows));
-}
-
-function emptyMessage() {
-    return element(
-        "div",
-        { class: "empty" },
-        element("h1", { class: "soft" }, "No Kafka brokers found"),
-        element(
-            "p",
-            {},
-            "Brokers appear here when they register in /brokers/ids, either at the root or under a chroot such as /kafka.",
-        ),
-    );
 }

@@ -1,13 +1,14 @@
-// The "Locks" view: the holders and waiters of each lock. It searches all znodes once, and then watches the locks.
+// The "Locks" view: the holders and waiters of each lock. It watches the locks that its search has found.
+// With a path in its URL, the view searches only that subtree.
 
-import { read, readLines } from "../api.js";
+import { read } from "../api.js";
 import { linkTo } from "../routes.js";
 import { button, element } from "../dom.js";
 import { live } from "../live.js";
 import { count, number, timeAgo } from "../format.js";
-import { hiddenNotes } from "../partial.js";
-import { Poller } from "./poller.js";
+import { keepCards, setText } from "./in_place.js";
 import { openRelease } from "./release.js";
+import { nothingFound, ViewSearch } from "./view_search.js";
 
 const WAITERS_SHOWN = 5; // further waiters are collapsed
 
@@ -15,76 +16,84 @@ export class LocksPage {
     /** The argument is the response of /api/console. */
     constructor({ writable }) {
         this.writable = writable;
-        this.status = element("p", { class: "soft", role: "status" });
         this.list = element("div", { class: "locks" });
-        const searchButton = button("Search again", { onclick: () => this.show() });
         this.limitNote = element("p", { class: "soft", "aria-live": "polite", hidden: true });
-        const title = element("h1", {}, "Locks");
-        const head = element("div", { class: "page-head" }, title, this.status, this.limitNote, searchButton);
+        this.title = element("h1");
+        this.allLink = element("a", { href: linkTo("locks") }, "All locks");
+        this.empty = nothingFound(
+            "locks that are held or requested",
+            "Locks, semaphores and elections appear here, whether they use coord, kazoo or Curator.",
+        );
         this.container = element("section", { class: "page" });
-        // Watches keep the cards current, so the poller only repeats the search after a failure.
-        this.poller = new Poller(this.container, async () => this.isComplete || this.search());
-        this.notes = element("div");
-        this.container.append(head, this.poller.warning, this.notes, this.list);
-        this.cards = new Map(); // path -> {card, paths}
-        this.latestReads = new Map(); // path -> the latest request, whose response may overtake an earlier one
+        this.search = new ViewSearch(this, "locks", "locks");
+        const { status, controls, poller, notes } = this.search;
+        const head = element("div", { class: "page-head" }, this.title, this.allLink, status, this.limitNote, controls);
+        this.container.append(head, poller.warning, notes, this.list, this.empty);
+        this.cards = new Map(); // path -> LockCard
         live.addEventListener("znode", ({ detail }) => this.changed(detail));
         live.addEventListener("unwatched", ({ detail }) => this.markUnwatched(detail));
-        live.addEventListener("outage", () => (this.isComplete = false));
     }
 
-    show() {
-        this.isComplete = false;
-        return this.poller.start();
+    show(path) {
+        this.title.textContent = path === "/" ? "Locks" : `Locks in ${path}`;
+        this.allLink.hidden = path === "/";
+        return this.search.start(path);
     }
 
     hide() {
-        this.poller.stop();
-        this.searching?.abort();
-        this.cards.clear();
-        this.list.replaceChildren();
-        this.latestReads.clear();
-        live.watch("locks", []);
+        this.search.stop();
+        this.search.forget();
     }
 
-    /** Finds all locks. The cards of the previous search stay until the first result arrives. */
-    async search() {
-        this.searching?.abort();
-        this.searching = new AbortController();
-        let isFirst = true;
-        for await (const { lock, seen, end, hidden } of readLines("locks", {}, this.searching.signal)) {
-            if (isFirst) {
-                this.cards.clear();
-                this.list.replaceChildren();
-            }
-            isFirst = false;
-            this.notes.replaceChildren(...hiddenNotes("locks", hidden));
-            if (lock) this.draw(lock);
-            const summary = this.cards.size ? count(this.cards.size, "lock") : "none yet";
-            this.status.textContent = end
-                ? `${count(this.cards.size, "lock")} in ${count(seen, "znode")}`
-                : `${summary} · searched ${number(seen)} znodes …`;
+    clear() {
+        keepCards(this.list, this.cards, []);
+        this.empty.hidden = true;
+        this.watchCards();
+    }
+
+    add({ lock }, { startedAt }) {
+        if (!this.cards.has(lock.path)) {
+            this.cards.set(lock.path, new LockCard(lock.path, this));
+            this.list.append(this.cards.get(lock.path).container);
         }
-        if (this.cards.size === 0 && !this.notes.hasChildNodes()) this.list.replaceChildren(emptyMessage());
-        this.watchCards();
-        this.isComplete = true;
+        const card = this.cards.get(lock.path);
+        if (card.readAt <= startedAt) card.draw(lock); // otherwise, a watch may have brought a newer state
+        this.empty.hidden = true;
+        this.watchCardsSoon();
     }
 
-    draw(lock) {
-        const card = lockCard(lock, this.writable);
-        const existing = this.cards.get(lock.path);
-        if (existing) {
-            card.classList.add("flash");
-            existing.card.replaceWith(card);
-        } else this.list.append(card);
-        this.cards.set(lock.path, {
-            card,
-            drawn: JSON.stringify(lock),
-            // An idle semaphore looks like a free lock, so the card keeps the parents that it has seen.
-            paths: new Set([lock.path, ...lock.parents, ...(existing?.paths ?? [])]),
-            seen: existing?.seen ?? new Map(),
-        });
+    /** An automatic search keeps the order, and keeps a free lock until the next one, so that cards do not flicker. */
+    finish({ lines, last, isRequested }) {
+        const found = new Set(lines.map(({ lock }) => lock.path));
+        const remaining = [...this.cards.keys()].filter((path) => found.has(path) || !this.cards.get(path).wasMissing);
+        keepCards(this.list, this.cards, isRequested ? found : remaining);
+        for (const [path, card] of this.cards) card.wasMissing = !found.has(path);
+        this.empty.hidden = this.cards.size > 0 || Boolean(last.hidden);
         this.watchCards();
+        return count(found.size, "lock");
+    }
+
+    /** Watches keep the cards current, so this only repeats the reads that have failed. */
+    refresh() {
+        return Promise.all([...this.cards.values()].filter((card) => card.hasFailed).map((card) => this.reread(card)));
+    }
+
+    async reread(card) {
+        await card.read();
+        this.watchCardsSoon();
+    }
+
+    /** A card keeps its height while the pointer is on a button, so that the button does not move. */
+    releaseLayout() {
+        for (const { container } of this.cards.values()) container.style.height = "";
+    }
+
+    /** Collects the paths once for many changes. */
+    watchCardsSoon() {
+        this.watchTimer ??= setTimeout(() => {
+            this.watchTimer = null;
+            this.watchCards();
+        });
     }
 
     watchCards() {
@@ -97,71 +106,100 @@ export class LocksPage {
     /** Marks the cards that keep the state of the last search, because the page watches too many znodes. */
     markUnwatched(unwatched) {
         let marked = 0;
-        for (const { card, paths } of this.cards.values()) {
-            card.querySelector(".unwatched")?.remove();
-            if (![...paths].some((path) => unwatched.has(path))) continue;
-            card.querySelector(".card-head").append(element("span", { class: "badge unwatched" }, "not updated"));
-            marked++;
+        for (const card of this.cards.values()) {
+            const isUnwatched = [...card.paths].some((path) => unwatched.has(path));
+            card.markUnwatched(isUnwatched);
+            if (isUnwatched) marked++;
         }
         this.limitNote.hidden = marked === 0;
-        this.limitNote.textContent = marked ? `${number(marked)} not updated automatically; search again to refresh` : "";
+        setText(this.limitNote, marked ? `${number(marked)} not updated automatically; search again to refresh` : "");
     }
 
-    /**
-     * Rereads a lock if its contenders may have changed. That includes the first event for a path, which reports only
-     * the current state. `seen` maps each path to its last known pzxid, because a cversion repeats if the znode is
-     * recreated.
-     */
-    async changed({ path, stat }) {
-        for (const [lock, { paths, seen }] of this.cards) {
+    /** Rereads a lock if its contenders may have changed. That includes the first event for a path. */
+    changed({ path, stat }) {
+        for (const card of this.cards.values()) {
+            const { paths, seen } = card;
             if (!paths.has(path) || (seen.has(path) && seen.get(path) === stat?.pzxid)) continue;
             seen.set(path, stat?.pzxid);
-            const request = read("lock", { path: lock });
-            this.latestReads.set(lock, request);
-            await request.then(
-                (current) => this.latestReads.get(lock) === request && this.redraw(current),
-                () => this.container.isConnected && this.show(),
-            );
+            this.reread(card).catch(() => {}); // `refresh` tries again, and reports the error
         }
-    }
-
-    redraw(lock) {
-        const existing = this.cards.get(lock.path);
-        if (existing && existing.drawn !== JSON.stringify(lock)) this.draw(lock);
     }
 }
 
-function lockCard({ path, holders, waiting }, writable) {
-    const rows = waiting.map((waiter, index) => contenderRow(waiter, String(index + 1), "waiting"));
-    const rest = rows.splice(WAITERS_SHOWN);
-    const hasItems = holders.some((holder) => holder.kind === "item");
-    const canRelease = writable && !hasItems;
-    return element(
-        "section",
-        { class: "card lock" },
-        element(
-            "div",
-            { class: "card-head" },
-            element("h2", { class: "mono" }, element("a", { href: linkTo("tree", path) }, path)),
-            waiting.length > 0 &&
-                element("span", { class: "badge badge-warn" }, `${number(waiting.length)} waiting`),
-        ),
-        element(
-            "ul",
-            { class: "contenders" },
-            holders.map((holder) => contenderRow(holder, null, "holding", canRelease && (() => openRelease(path, holder)))),
-            hasItems && element("li", { class: "soft" }, "These clients hold items of a queue. Use coord queue to inspect it."),
-            holders.length === 0 && element("li", { class: "soft" }, "This lock is not held."),
-            rows,
-        ),
-        rest.length > 0 &&
-            element(
-                "details",
-                { class: "more" },
-                element("summary", {}, `${number(rest.length)} more`),
-                element("ul", { class: "contenders" }, rest),
-            ),
-    );
+class LockCard {
+    seen = new Map(); // watched path -> its last known pzxid, because a cversion repeats if the znode is recreated
+    readAt = 0;
+    hasFailed = false;
+    wasMissing = false; // whether the last search did not find the lock
+    #latestRead = null; // its response may overtake an earlier one
+    #drawn = null;
+    #waiting = element("span", { class: "badge badge-warn" });
+    #unwatched = element("span", { class: "badge unwatched" }, "not updated");
+    #first = element("ul", { class: "contenders" });
+    #rest = element("ul", { class: "contenders" });
+    #summary = element("summary");
+    #more = element("details", { class: "more" }, this.#summary, this.#rest);
+
+    /** `page` is the LocksPage. */
+    constructor(path, page) {
+        Object.assign(this, { path, page, paths: new Set([path]) });
+        const title = element("h2", { class: "mono" }, element("a", { href: linkTo("tree", path) }, path));
+        this.head = element("div", { class: "card-head" }, title, this.#waiting);
+        this.container = element("section", { class: "card lock" }, this.head, this.#first, this.#more);
+        this.container.addEventListener("animationend", () => this.container.classList.remove("flash"));
+    }
+
+    async read() {
+        this.readAt = Date.now();
+        const request = read("lock", { path: this.path });
+        this.#latestRead = request;
+        try {
+            const lock = await request;
+            if (request !== this.#latestRead) return;
+            this.hasFailed = false;
+            this.draw(lock);
+        } catch (error) {
+            this.hasFailed = true;
+            throw error;
+        }
+    }
+
+    markUnwatched(isUnwatched) {
+        if (isUnwatched) this.head.append(this.#unwatched);
+        else this.#unwatched.remove();
+    }
+
+    draw(lock) {
+        const text = JSON.stringify(lock);
+        if (text === this.#drawn) return;
+        if (this.#drawn) this.container.classList.add("flash");
+        if (this.#drawn && this.page.search.isPointingAtButton)
+            this.container.style.height ||= `${this.container.getBoundingClientRect().height}px`;
+        this.#drawn = text;
+        const { parents, holders, waiting } = lock;
+        // An idle semaphore looks like a free lock, so the card keeps the parents that it has seen.
+        for (const parent of parents) this.paths.add(parent);
+        const rows = waiting.map((waiter, index) => contenderRow(waiter, String(index + 1), "waiting"));
+        const rest = rows.splice(WAITERS_SHOWN);
+        this.#waiting.textContent = waiting.length > 0 ? `${number(waiting.length)} waiting` : "";
+        this.#waiting.hidden = waiting.length === 0;
+        this.#first.replaceChildren(...this.#holderRows(holders), ...rows);
+        this.#rest.replaceChildren(...rest);
+        this.#summary.textContent = rest.length > 0 ? `${number(rest.length)} more` : "";
+        this.#more.hidden = rest.length === 0;
+    }
+
+    #holderRows(holders) {
+        const remark = (text) => element("li", { class: "soft" }, text);
+        if (holders.length === 0) return [remark("This lock is not held.")];
+        const hasItems = holders.some((holder) => holder.kind === "item");
+        const canRelease = this.page.writable && !hasItems;
+        const rows = holders.map((holder) =>
+            contenderRow(holder, null, "holding", canRelease && (() => openRelease(this.path, holder))),
+        );
+        if (hasItems) rows.push(remark("These clients hold items of a queue. Use coord queue to inspect it."));
+        return rows;
+    }
 }
 
 /** `release` opens the dialog that releases the lock, or is false if the lock cannot be released. */
@@ -181,14 +219,5 @@ function contenderRow({ who, owner, path, kind, since_ms, session }, rank, verb,
         ),
         element("span", { class: "soft" }, state, " · requested ", timeAgo(since_ms)), // no grant time is stored
         release && button("Release", { class: "button release", name: path, onclick: release }),
-    );
-}
-
-function emptyMessage() {
-    return element(
-        "div",
-        { class: "empty" },
-        element("p", {}, "No locks are held or requested."),
-        element("p", {}, "Locks, semaphores and elections appear here, whether they use coord, kazoo or Curator."),
     );
 }

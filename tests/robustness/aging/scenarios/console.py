@@ -12,7 +12,7 @@ from coord.console.clients import IDLE_SECONDS
 from tests.robustness.aging.scenario import FEW_WARM_UP_CYCLES, scenario
 from tests.unit.console.http_client import browser
 
-VIEWS = ("children", "table", "znode", "export", "locks", "timetables", "clusters")
+VIEWS = ("children", "table", "znode", "export", "locks", "timetables", "clusters", "status")
 
 
 async def request(page, method, endpoint, **options):

@@ -16,6 +16,7 @@ from coord.tools.job_listing import JOB_COMMANDS, JobLine, control_job, run_id, 
 from coord.tools.recipe_search import RecipeSearch, ZnodeReader
 from coord.tools.scheduled_jobs import (
     JOBS,
+    StoredJob,
     jobs_below,
 )
 
@@ -23,9 +24,13 @@ from coord.tools.scheduled_jobs import (
 async def find_timetables(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
     """Emit ``{"path": …}`` for each parent of scheduled jobs."""
     search = RecipeSearch(zk, get_str(query, "below", "/"), [JOBS])
-    await stream_search(
-        search, emit, lambda jobs: ({"path": parent} for parent in dict.fromkeys(job.parent for job in jobs))
-    )
+
+    def lines_of(jobs: list[StoredJob]) -> list[dict[str, Any]]:
+        parents = [*(job.parent for job in jobs), *search.damaged]  # Reading a damaged one shows its error.
+        search.damaged.clear()
+        return [{"path": parent} for parent in dict.fromkeys(parents)]
+
+    await stream_search(search, emit, lines_of)
 
 
 async def read_timetable(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:

@@ -43,7 +43,7 @@ export function handleKeys(writable) {
         "?": () => openHelp(writable),
         t: () => document.querySelector('[data-view="tree"]').click(),
     };
-    for (const key of "12345")
+    for (const key of "123456")
         actions[key] = () => document.querySelectorAll(".tabs a:not([hidden])")[key - 1]?.click();
     // These keys go to the znode view, which may still be loading.
     for (const key of ["e", "n", "m", "Delete"])

@@ -19,6 +19,7 @@ import coord
 from coord import CREATOR_ACL, NoNode
 from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
 from coord.testing import embedded_server
+from coord.tools.brokers import list_brokers
 from coord.tools.job_listing import jobs
 from coord.tools.lock_listing import leader, locks
 from coord.tools.lock_release import CannotUnlock, force_unlock
@@ -435,7 +436,7 @@ async def test_a_service_counts_its_instances(zk):
 
 
 async def test_a_cluster_names_its_controller_and_the_partitions_without_a_leader(zk, other_server):
-    async with controlled(zk, 1, assume_in_sync=True) as topics, broker(zk, 1), broker(zk, 2):
+    async with broker(zk, 1), broker(zk, 2), controlled(zk, 1, assume_in_sync=True) as topics:
         await topics.create("orders", {0: [1, 2]})
         await until_led(topics, 1)
         line = await line_with(zk, r"controlled by broker 1 at .* for \w+; 2 brokers")
@@ -445,6 +446,9 @@ async def test_a_cluster_names_its_controller_and_the_partitions_without_a_leade
         await assert_is_named(zk, "/controller", "broker cluster", "/")
     line = await line_with(zk, "no controller; 0 brokers; 1 partition without a leader: orders.0")
     assert line.state == "failed"
+    out = Recorder()
+    await list_brokers(zk, out)
+    assert out.results[-1].json()["leaderless"] == [["orders", 0]]
 
 
 async def test_a_cluster_is_found_at_any_depth(zk):

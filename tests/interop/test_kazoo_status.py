@@ -9,7 +9,7 @@ import trio
 
 import coord
 from coord.testing import server_in_thread
-from tests.integration.cli.test_status import only_line
+from tests.integration.cli.status_lines import only_line
 from tests.support.kazoo_client import kazoo_client
 
 CASES = {

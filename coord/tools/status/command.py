@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from coord import Client, NoNode, Stat
+from coord import Client, NoAuth, NoNode, Stat
 from coord.client.compound_operations import stat_many
 from coord.recipes.once.layout import LOCK as JOB_LOCK
 from coord.tools.command_io import Output
@@ -70,9 +70,12 @@ def _with_waiters(job: StatusLine, lock: StatusLine | None) -> StatusLine:
 
 
 async def show_status(zk: Client, out: Output, path: str) -> None:
-    """Print a line for each recipe at or below `path`. Raises `NoNode` if nothing is there."""
+    """Print a line for each recipe at or below `path`. Raises `NoNode` if nothing is there, and `NoAuth` if
+    `path` itself may not be read."""
     search = status_search(zk, path)
     lines = arrange(await search.complete(out), search.damaged)
+    if not lines and path in search.hidden:
+        raise NoAuth(path=path, operation="status")
     if not lines and not search.hidden and await zk.exists(path) is None:
         raise NoNode(path=path, operation="status")
     out(StatusReport(path, round(time.time() * 1000), lines, search.hidden))

@@ -51,7 +51,9 @@ def _lock_line(lock: LockStatus, limit: int | None) -> StatusLine:
         facts.append(f"{verb} by {describe_clients(holders, HOLDERS_SHOWN)} for up to {age}")
     if waiters:
         facts.append(f"{len(waiters)} waiting for up to {format_age(lock.now_ms - waiters[0].stat.ctime)}")
-    state = "paused" if limit == 0 else "waiting" if waiters else "held"
+    state = "waiting" if waiters else "held"
+    if limit == 0:
+        state = "paused"
     details: dict[str, Any] = {"holders": [holder.json() for holder in holders], "waiting": len(waiters)}
     if lock.is_semaphore:
         details["limit"] = limit

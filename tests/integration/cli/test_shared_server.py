@@ -55,6 +55,7 @@ TEAM_COMMANDS = {
     "jobs {team}/jobs": "ours",
     "queue {team}/queue": "1 waiting",
     "locks {team}/lock": "ours",
+    "status {team}": "held by ours",
     "unlock --force {team}/lock": "ours",
     "leader {team}/lock": "ours",
     "shell -c 'get {team}/data'": "ours",
@@ -70,6 +71,7 @@ OTHER_COMMANDS = {
     "tree /": (4, DENIED),
     "export /": (4, DENIED),
     "locks /": (1, "(?s)/billing/lock.*ACLs hide any locks at or below /rivals"),
+    "status": (0, "(?s)/billing/lock.*hidden +unknown +/rivals"),
     "brokers --server {server}/billing/kafka": (1, "(?s)ours:9092.*no controller"),
     "brokers --server {server}/rivals/kafka": (4, DENIED),
     "watch --count 1 /billing/data": (0, r"\A\S+ +watching.*\n.*changed +/billing/data.*\n\Z"),
@@ -102,6 +104,8 @@ TEAM_VIEWS = [
     "lock?path={team}/lock",
     "timetables?below={team}",
     "timetable?path={team}/jobs",
+    "runs?path={team}/jobs&name=ours",
+    "status?below={team}",
     "cluster?chroot={team}/kafka",
 ]
 SEARCHES = {
@@ -109,6 +113,7 @@ SEARCHES = {
     "locks": "/billing/lock",
     "timetables": "/billing/jobs",
     "clusters": "/billing/kafka",
+    "status": "/billing/queue",
 }
 OTHER_VIEWS = {
     "console": '"user":"billing"',

@@ -50,13 +50,13 @@ from recipes import (
     ServiceInstance,
 )
 from tests.integration.cli.recorder import Recorder
+from tests.integration.cli.status_lines import line_with, only_line, overview, report
 from tests.integration.cli.test_lock_search import create_all
 from tests.integration.cli.test_views import hold, in_line, want
 from tests.support import recording
 from tests.support.proxy import open_proxy
 from tests.support.servers import Implementation, ServerProcess
 from tests.support.stored_jobs import RUNNING_RUN, job_state
-from tests.support.waiting import until
 from tests.unit.recipes.kafka.kafka_cluster import broker, controlled, until_led
 
 GUID = "f" * 32
@@ -96,34 +96,6 @@ async def tasks(zk):
     async with trio.open_nursery() as nursery:
         yield nursery
         nursery.cancel_scope.cancel()
-
-
-async def report(zk, path="/"):
-    out = Recorder()
-    await show_status(zk, out, path)
-    (result,) = out.results
-    return result
-
-
-async def overview(zk, path="/"):
-    return [(line.state, line.kind, line.path) for line in (await report(zk, path)).lines]
-
-
-async def only_line(zk, path="/"):
-    (line,) = (await report(zk, path)).lines
-    return line
-
-
-async def line_with(zk, summary):
-    """Wait until the only line has a summary that matches the pattern, and return that line."""
-    lines = []
-
-    async def matches():
-        lines[:] = (await report(zk)).lines
-        return len(lines) == 1 and re.fullmatch(summary, lines[0].summary)
-
-    await until(matches, lambda: f"{summary!r}, but the lines are {lines}")
-    return lines[0]
 
 
 async def assert_is_named(zk, path, kind, recipe_path):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from tests.integration.cli.test_status import line_with
+from tests.integration.cli.status_lines import line_with
 from tests.interop.curator.driver import needs_curator
 
 pytestmark = needs_curator

@@ -26,7 +26,7 @@ async def find_timetables(zk: Client, query: Mapping[str, Any], emit: Emit) -> N
     search = RecipeSearch(zk, get_str(query, "below", "/"), [JOBS])
 
     def lines_of(jobs: list[StoredJob]) -> list[dict[str, Any]]:
-        parents = [*(job.parent for job in jobs), *search.damaged]  # Reading a damaged one shows its error.
+        parents = [*(job.parent for job in jobs), *search.damaged]  # The view fails rather than omit a job.
         search.damaged.clear()
         return [{"path": parent} for parent in dict.fromkeys(parents)]
 

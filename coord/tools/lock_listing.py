@@ -69,6 +69,7 @@ class _PathReader:
             waiters = tuple(replace(contender, holds=False) for contender in status.contenders)
             return replace(status, contenders=waiters, other_use=OtherUse(reason))
         if status.contenders or status.participants or status.queue_command:
+            self._other_use = None
             return status
         if not self._has_looked:
             self._other_use = await find_other_use(self._zk, self._path)

@@ -22,24 +22,25 @@ from coord.tools.recipe_search import (
 )
 from coord.tools.scheduled_jobs import CELERY, has_jobs_within
 from coord.tools.status.barriers import CYCLIC_BARRIERS, DOUBLE_BARRIERS
-from coord.tools.status.groups import CLUSTER_LINES, PARTIES, SERVICES
+from coord.tools.status.groups import CLUSTER_LINES, CLUSTER_NAMES, PARTIES, SERVICES
 from coord.tools.status.jobs import JOB, JOB_LINES, SINGLE_JOB_LINES
 from coord.tools.status.locks import LEASES, LOCK, LOCK_LINES, RATE_LIMITERS
 from coord.tools.status.queues import CURATOR_QUEUES, KAZOO_QUEUES, LOCK_PATHS
 from coord.tools.status.report import StatusLine, StatusReport, command_line
 from coord.wire.paths import join, parent_of
 
-_OTHER_THAN_LOCKS_AND_JOBS: Final = (
+_COMMON_FINDERS: Final = (
     *(LEASES, RATE_LIMITERS, CYCLIC_BARRIERS, DOUBLE_BARRIERS),
-    *(KAZOO_QUEUES, CURATOR_QUEUES, LOCK_PATHS, PARTIES, SERVICES, CLUSTER_LINES),
+    *(KAZOO_QUEUES, CURATOR_QUEUES, LOCK_PATHS, PARTIES, SERVICES),
 )
+"""The finders that serve both a search and the check of a single path."""
 
 
 def status_search(zk: Client, root: str) -> RecipeSearch[StatusLine]:
     """Return a search for all recipes. Pass its results to `arrange`."""
     jobs_below = JOB_LINES.restricted(partial(has_jobs_within, root))
     job_above = SINGLE_JOB_LINES.restricted(lambda job: is_within(root, job))
-    finders = [LOCK_LINES, jobs_below, job_above, *_OTHER_THAN_LOCKS_AND_JOBS]
+    finders = [LOCK_LINES, jobs_below, job_above, *_COMMON_FINDERS, CLUSTER_LINES]
     return RecipeSearch(zk, root, finders, depth_first=True)
 
 
@@ -84,7 +85,9 @@ async def show_status(zk: Client, out: Output, path: str) -> None:
 async def find_other_use(zk: Client, path: str) -> OtherUse | None:
     """Say what uses `path`, at which no lock has a contender. Returns None if nothing is known to."""
     names = await first_names(zk, path)
-    for line in await RecipeSearch(zk, path, [SINGLE_JOB_LINES, *_OTHER_THAN_LOCKS_AND_JOBS]).nearby(names):
+    for line in await RecipeSearch(zk, path, [SINGLE_JOB_LINES, *_COMMON_FINDERS, CLUSTER_NAMES]).nearby(
+        names
+    ):
         if is_within(path, line.path) or (line.uses_parent and path in _parents_of(line)):
             command = command_line("status", min(path, line.path))
             sentence = f"{path} belongs to the {line.kind} {line.path}; `{command}` shows its state"

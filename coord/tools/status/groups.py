@@ -22,6 +22,7 @@ from coord.tools.recipe_search import Finder, ZnodeReader
 from coord.tools.status.report import StatusLine, command_line, first_of
 from coord.wire.paths import join, parent_of
 
+CLUSTER: Final = "broker cluster"
 PARTITIONS_SHOWN: Final = 5
 
 
@@ -139,7 +140,13 @@ async def _read_cluster(reader: ZnodeReader, path: str) -> list[StatusLine]:
     }
     state = "failed" if controller is None or offline else "in use"
     command = command_line("brokers", "--chroot", chroot) if chroot else command_line("brokers")
-    return [StatusLine(state, "broker cluster", path, "; ".join(facts), details, command)]
+    return [StatusLine(state, CLUSTER, path, "; ".join(facts), details, command)]
+
+
+async def _name_cluster(reader: ZnodeReader, path: str) -> list[StatusLine]:
+    return [StatusLine("in use", CLUSTER, path, "") for _ in await CLUSTERS.read(reader, path)]
 
 
 CLUSTER_LINES: Final = Finder(_read_cluster, CLUSTERS.by_names, records=CLUSTERS.records)
+CLUSTER_NAMES: Final = Finder(_name_cluster, CLUSTERS.by_names)
+"""Its lines have only the kind and the path, so that it reads no partition."""

@@ -185,4 +185,4 @@ def test_the_filter_of_clients_says_if_it_covers_only_some(
         page.goto(f"{address}#/members")
         page.get_by_role("button", name="List").click()
         page.get_by_label("Filter the clients").fill("nobody")
-        expect(page.get_by_role("note")).to_contain_text("covers only the 1 busiest")
+        expect(page.get_by_role("note")).to_contain_text("covers only the 1 of")

@@ -48,6 +48,7 @@ from recipes import (
     ReadWriteLock,
     Semaphore,
     ServiceInstance,
+    Topics,
 )
 from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.status_lines import line_with, only_line, overview, report
@@ -57,6 +58,7 @@ from tests.support import recording
 from tests.support.proxy import open_proxy
 from tests.support.servers import Implementation, ServerProcess
 from tests.support.stored_jobs import RUNNING_RUN, job_state
+from tests.support.waiting import until
 from tests.unit.recipes.kafka.kafka_cluster import broker, controlled, until_led
 
 GUID = "f" * 32
@@ -529,6 +531,27 @@ async def test_large_znodes_beside_the_path_are_not_downloaded(zk, hosts, comman
         await zk.create(f"/users/{number}", bytes(100_000))
         await zk.create(f"/photos/{number}", bytes(100_000))
     assert await bytes_received(hosts, command, path) < 250_000
+
+
+async def test_naming_a_cluster_reads_no_partition(zk, hosts):
+    async with broker(zk, 1), controlled(zk, 1, assume_in_sync=True):
+        await until(partial(zk.exists, "/controller"))
+        before = await requests_of(hosts, leader, "/controller")
+        await Topics(zk).create("orders", partitions=500, replication=1)
+        assert len(await requests_of(hosts, leader, "/controller")) == len(before)
+
+
+async def test_a_watch_forgets_another_use_once_a_leader_has_come(zk, tasks):
+    await zk.create("/e/stray", ephemeral=True, make_parents=True)
+    out = Recorder()
+    tasks.start_soon(partial(leader, zk, out, "/e", watch=True))
+    await until(lambda: out.lines)
+    assert "belong to no lock" in out.lines[-1]
+    await zk.delete("/e/stray")
+    async with Election(zk, "/e", "ann").lead():
+        await until(lambda: "ann" in out.lines[-1])
+    await until(lambda: "ann" not in out.lines[-1])
+    assert "nobody leads" in out.lines[-1]
 
 
 async def bytes_received(hosts, command, path):

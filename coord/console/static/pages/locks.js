@@ -62,12 +62,9 @@ export class LocksPage {
         this.watchCardsSoon();
     }
 
-    /** An automatic search keeps the order, and keeps a free lock until the next one, so that cards do not flicker. */
-    finish({ lines, last, isRequested }) {
+    finish({ lines, last }) {
         const found = new Set(lines.map(({ lock }) => lock.path));
-        const remaining = [...this.cards.keys()].filter((path) => found.has(path) || !this.cards.get(path).wasMissing);
-        keepCards(this.list, this.cards, isRequested ? found : remaining);
-        for (const [path, card] of this.cards) card.wasMissing = !found.has(path);
+        keepCards(this.list, this.cards, found);
         this.empty.hidden = this.cards.size > 0 || Boolean(last.hidden);
         this.watchCards();
         return count(found.size, "lock");
@@ -130,7 +127,6 @@ class LockCard {
     seen = new Map(); // watched path -> its last known pzxid, because a cversion repeats if the znode is recreated
     readAt = 0;
     hasFailed = false;
-    wasMissing = false; // whether the last search did not find the lock
     #latestRead = null; // its response may overtake an earlier one
     #drawn = null;
     #waiting = element("span", { class: "badge badge-warn" });

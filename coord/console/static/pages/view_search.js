@@ -1,19 +1,17 @@
 // The search of the tree behind the Status, Locks, Jobs and Kafka views, with its age and its "Search again" button.
 //
-// A search runs when the user opens the view or asks for it. It repeats by itself only while the view is visible, and
-// only if it was small, because no watch reports a new recipe and a large search would load the servers.
+// A search runs when the user opens the view or asks for it, and after an outage. No watch reports a new recipe, and a
+// periodic search would load the servers: even a few znodes can have much data, or lead to a large cluster.
 
 import { readLines } from "../api.js";
 import { button, element } from "../dom.js";
 import { count, duration, number } from "../format.js";
+import { live } from "../live.js";
 import { hiddenNotes } from "../partial.js";
 import { setText } from "./in_place.js";
 import { Poller } from "./poller.js";
 
-const SMALL_SEARCH = 1000; // znodes
-const PAUSE_MIN = 5000; // ms
-const PAUSE_MAX = 60_000; // ms
-const PAUSE_FACTOR = 10; // a few znodes can be slow to read, for example if they lead to a large cluster
+const RETRY_PAUSE = 5000; // ms
 const AGE_INTERVAL = 1000; // ms
 
 export class ViewSearch {
@@ -28,7 +26,6 @@ export class ViewSearch {
     );
     #root = null;
     #running = null; // the AbortController of the search in progress
-    #isRequested = false; // whether the user is waiting for a result
     #dueAt = Infinity;
     #shownAt = null; // the start of the search whose result is shown
     #error = null;
@@ -38,13 +35,14 @@ export class ViewSearch {
     /**
      * `subject` is a plural such as "locks". `view` has a `container`, a `list`, and these methods:
      * - `add(line, {startedAt, signal})` appends a result, unless it is shown already. It may be async.
-     * - `finish({lines, last, isRequested})` removes what the search has not found, and returns a summary.
+     * - `finish({lines, last})` removes what the search has not found, and returns a summary.
      * - `clear()` removes all results.
      * - `refresh()` is async, and keeps the shown results current between searches. It is optional.
      * - `releaseLayout()` is called when the pointer leaves a button of the list. It is optional.
      */
     constructor(view, endpoint, subject) {
         Object.assign(this, { view, endpoint, subject });
+        live.addEventListener("recovered", () => this.#makeDue()); // before the poller's own listener
         this.poller = new Poller(view.container, () => this.#poll());
         view.list.addEventListener("pointerover", ({ target }) => this.#pointAt(target.closest("button")));
         view.list.addEventListener("pointerleave", () => this.#pointAt(null));
@@ -64,12 +62,15 @@ export class ViewSearch {
         this.stop();
         if (root !== this.#root) this.forget();
         this.#root = root;
-        this.#isRequested = true;
-        this.#dueAt = root === null ? Infinity : 0;
+        this.#makeDue();
         this.controls.hidden = root === null;
         this.#showAge();
         this.#ageTimer = setInterval(() => this.#showAge(), AGE_INTERVAL);
         return this.poller.start();
+    }
+
+    #makeDue() {
+        this.#dueAt = this.#root === null ? Infinity : 0;
     }
 
     stop() {
@@ -95,13 +96,13 @@ export class ViewSearch {
 
     async #run() {
         this.#dueAt = Infinity;
+        this.#running?.abort();
         this.#running = new AbortController();
         const { signal } = this.#running;
         const search = { startedAt: Date.now(), seen: 0 };
         const error = await this.#search(search, signal).catch((error) => error);
         if (signal.aborted) return;
-        const pause = error ? 0 : Math.min(PAUSE_MAX, PAUSE_FACTOR * (Date.now() - search.startedAt));
-        if (search.seen <= SMALL_SEARCH) this.#dueAt = Date.now() + Math.max(PAUSE_MIN, pause);
+        if (error && search.seen === 0) this.#dueAt = Date.now() + RETRY_PAUSE; // as during an outage
         const changesWarning = Boolean(error || this.#error);
         this.#error = error;
         if (changesWarning) this.poller.start();
@@ -117,7 +118,7 @@ export class ViewSearch {
             else if (!line.seen) {
                 lines.push(line);
                 await this.view.add(line, { startedAt: search.startedAt, signal });
-            } else if (this.#isRequested) this.status.textContent = `searched ${number(line.seen)} znodes …`;
+            } else this.status.textContent = `searched ${number(line.seen)} znodes …`;
         }
         signal.throwIfAborted();
         if (!last) throw new Error("The search ended early.");
@@ -125,13 +126,9 @@ export class ViewSearch {
     }
 
     #finish({ startedAt, seen }, lines, last) {
-        if (!this.#isRequested && this.isPointingAtButton) return; // the button must not move
-        const summary = this.view.finish({ lines, last, isRequested: this.#isRequested });
-        const limit = seen > SMALL_SEARCH ? ", too many to search again automatically" : "";
-        setText(this.status, `${summary} in ${count(seen, "znode")}${limit}`);
-        const notes = hiddenNotes(this.subject, last.hidden);
-        if (this.notes.textContent !== (notes[0]?.textContent ?? "")) this.notes.replaceChildren(...notes);
-        this.#isRequested = false;
+        const summary = this.view.finish({ lines, last });
+        setText(this.status, `${summary} in ${count(seen, "znode")}`);
+        this.notes.replaceChildren(...hiddenNotes(this.subject, last.hidden));
         this.#shownAt = startedAt;
         this.#showAge();
     }

@@ -4,49 +4,58 @@ A copy goes through a temporary file in the format of `coord export`, so a subtr
 It never overwrites a znode.
 
 A move is two requests: `copy`, and then `delete_originals`. The browser therefore knows which path has all
-the data, even if it loses the connection. An original is deleted only if its copy has equal data and an equal
-ACL, so both requests can be repeated after any interruption.
+the data, even if it loses the connection. An original is deleted only if its copy has equal data, an equal
+ACL and the same kind, so both requests can be repeated after any interruption.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 import trio
 from starlette.requests import Request
 from starlette.responses import Response
 
-from coord import ACL, Client, CoordError, NoAuth, NodeExists, NoNode, NotEmpty
+from coord import ACL, Client, CoordError, NoAuth, NodeExists, NoNode, NotEmpty, Stat
 from coord.console.arguments import get_bool, get_str, get_zxid, invalid_argument
 from coord.console.deletions import Copy, Deletion, missing_permission
 from coord.console.endpoints import Console, Endpoint
 from coord.console.errors import ApiError
-from coord.console.listings import Listing, ephemerals_in, list_subtrees
+from coord.console.listings import ZnodeState, ephemerals_in, read_stats, state_of
 from coord.console.streaming import Progress
 from coord.console.subtrees import check_file
 from coord.console.writes import Fields, check_not_recreated
 from coord.tools.subtrees.commands import check_deletable
 from coord.tools.subtrees.export_format import Writer
-from coord.tools.subtrees.exporter import READ_BATCH_BYTES, Exporter, is_hidden
+from coord.tools.subtrees.exporter import READ_BATCH_BYTES, Exporter, is_hidden, kind_of
 from coord.tools.subtrees.importer import ImportFile, OnConflict, import_subtree, rebased
-from coord.tools.subtrees.temporary_acls import is_temporary
-from coord.tools.subtrees.walk import batches, for_each, read_data
+from coord.tools.subtrees.temporary_acls import TEMPORARY_USER, is_temporary
+from coord.tools.subtrees.walk import Walk, batches, for_each, read_data
 from coord.wire.paths import parent_of
 
 MOVED_MAX: Final = 200_000
 """The maximum number of znodes in one move, because their versions are kept in memory."""
 
+T = TypeVar("T")
 
-class Content(NamedTuple):
-    data: bytes
+
+class Metadata(NamedTuple):
+    path: str
     acl: frozenset[ACL]
-    version: int
+    stat: Stat
+
+
+class Comparison(NamedTuple):
+    """The originals that exist and their equal copies, both by the original's path."""
+
+    originals: dict[str, ZnodeState]
+    copies: dict[str, Copy]
 
 
 def copy_endpoint(console: Console) -> Endpoint:
@@ -68,21 +77,30 @@ async def copy(zk: Client, fields: Fields, progress: Progress, *, secret: bytes)
     path = get_str(fields, "path")
     target = get_str(fields, "to")
     resumes = get_bool(fields, "resume")
+    is_move = get_bool(fields, "move")
     await _check_paths(zk, fields, may_exist=resumes)
-    if get_bool(fields, "move"):
-        originals = await _list_originals(zk, path, progress)
-        await _check_may_delete(zk, list(originals))
+    if is_move:
+        paths = await _list_originals(zk, path, progress)
+        await _check_may_delete(zk, paths)
     elif resumes:
-        originals = await _list_subtree(zk, path, progress)
+        paths = await _list_subtree(zk, path, progress)
     if resumes:
-        await _find_equal_copies(zk, originals, path, target, progress, is_finished=False)
+        await _compare(zk, paths, path, target, progress, is_finished=False)
     with TemporaryDirectory(prefix="coord-") as directory:
         file = Path(directory) / "copied"
-        await _export_to_file(zk, path, file, progress)
+        await _export_to_file(zk, path, file, progress, is_move=is_move)
         source = ImportFile(str(file))
         await check_file(source, progress)
         mode: OnConflict = "skip" if resumes else "fail"
-        await import_subtree(zk, progress, source, target, on_conflict=mode, secret=secret, make_parents=True)
+        try:
+            await import_subtree(
+                zk, progress, source, target, on_conflict=mode, secret=secret, make_parents=True
+            )
+        except NodeExists:  # another client has created the target in the meantime
+            raise _target_exists_error(target) from None
+        except NoAuth as error:
+            await _check_no_temporary_entry(zk, error.path or target)
+            raise
 
 
 async def delete_originals(zk: Client, fields: Fields, progress: Progress) -> None:
@@ -90,11 +108,14 @@ async def delete_originals(zk: Client, fields: Fields, progress: Progress) -> No
     path = get_str(fields, "path")
     target = get_str(fields, "to")
     await _check_paths(zk, fields, may_exist=True)
-    originals = await _list_originals(zk, path, progress)
-    copies = await _find_equal_copies(zk, originals, path, target, progress, is_finished=True)
-    for original in originals:
-        if original not in copies and await zk.exists(original) is not None:
-            raise ApiError(409, "changed", f"{original} has no copy at {rebased(original, path, target)}")
+    paths = await _list_originals(zk, path, progress)
+    originals, copies = await _compare(zk, paths, path, target, progress, is_finished=True)
+    if ephemerals := ephemerals_in(originals):
+        raise _ephemeral_error(ephemerals[0])
+    uncopied = [original for original in originals if original not in copies]
+    if remaining := await read_stats(zk, uncopied):
+        original = next(iter(remaining))
+        raise ApiError(409, "changed", f"{original} has no copy at {rebased(original, path, target)}")
     copied = {original: originals[original] for original in copies}
     await Deletion(zk, copied, copies).run(progress, "deleting the originals")
 
@@ -109,19 +130,27 @@ async def _check_paths(zk: Client, fields: Fields, *, may_exist: bool) -> None:
         return
     if _is_in_subtree(path, target):  # one original could be taken for the copy of another
         raise NodeExists(path=target)
+    if await zk.exists(path) is None:  # there is nothing to resume
+        raise NoNode(path=path)
     if not may_exist:
-        raise ApiError(409, "target_exists", f"{target} already exists")
+        raise _target_exists_error(target)
+
+
+def _target_exists_error(target: str) -> ApiError:
+    return ApiError(409, "target_exists", f"{target} already exists")
 
 
 def _is_in_subtree(path: str, root: str) -> bool:
     return f"{path}/".startswith(f"{root.rstrip('/')}/")
 
 
-async def _export_to_file(zk: Client, path: str, file: Path, progress: Progress) -> None:
+async def _export_to_file(zk: Client, path: str, file: Path, progress: Progress, *, is_move: bool) -> None:
     exporter = Exporter(zk, Writer("cbor", path), with_ephemerals=False)
     async with await trio.open_file(file, "wb") as stream:
         with progress.progress("reading") as advance:
             await exporter.run(path, stream.write, advance)
+    if is_move and exporter.last_skipped_ephemeral:
+        raise _ephemeral_error(exporter.last_skipped_ephemeral)
     if exporter.hidden_acls:
         raise _hidden_acl_error()
     if exporter.skipped_ephemerals:
@@ -133,22 +162,45 @@ def _hidden_acl_error() -> ApiError:
     return ApiError(403, "no_auth", message)
 
 
-async def _list_subtree(zk: Client, path: str, progress: Progress, limit: float = math.inf) -> Listing:
+def _ephemeral_error(path: str) -> ApiError:
+    """The program that owns an ephemeral znode would not find it after a move."""
+    return ApiError(409, "ephemeral", f"cannot move {path}: it is ephemeral and belongs to a session")
+
+
+async def _check_no_temporary_entry(zk: Client, refused: str) -> None:
+    """Raise `ApiError` if the znode that the server has refused to write, or its parent, has a temporary
+    entry. The entry must then be for another secret."""
+    for path in (parent_of(refused), refused):
+        with suppress(NoAuth, NoNode):
+            acl, _ = await zk.get_acl(path)
+            if any(map(is_temporary, acl)):
+                raise _temporary_entry_error(path)
+
+
+def _temporary_entry_error(path: str) -> ApiError:
+    message = (
+        f"an interrupted copy has left an ACL entry for the user {TEMPORARY_USER} on {path}. Only the user "
+        "who began that copy can finish it, and only until the console restarts. Log in as that user, or "
+        "choose another path"
+    )
+    return ApiError(403, "temporary_acl", message)
+
+
+async def _list_subtree(zk: Client, path: str, progress: Progress, limit: float = math.inf) -> list[str]:
+    """Return the paths, parents first. The list ends early once it has more than `limit` paths."""
+    walk = Walk(zk, path, "copy")
+    all_paths: list[str] = []
     with progress.progress("finding") as advance:
-        listing = await list_subtrees(zk, [path], "copy", advance, limit=limit)
-    if not listing:
-        raise NoNode(path=path)
-    return listing
+        while len(all_paths) <= limit and (paths := await walk.next()):
+            all_paths += paths
+            advance(len(paths))
+    return all_paths
 
 
-async def _list_originals(zk: Client, path: str, progress: Progress) -> Listing:
-    """List a subtree that is to be moved. Raises `ApiError` for an ephemeral znode, because the program that
-    owns it would not find it after the move."""
+async def _list_originals(zk: Client, path: str, progress: Progress) -> list[str]:
+    """List a subtree that is to be moved."""
     check_deletable(zk, path, "move")
     originals = await _list_subtree(zk, path, progress, MOVED_MAX)
-    if ephemerals := ephemerals_in(originals):
-        message = f"cannot move {ephemerals[0]}: it is ephemeral and belongs to a session"
-        raise ApiError(409, "ephemeral", message)
     if len(originals) > MOVED_MAX:
         raise ApiError(413, "too_large", f"cannot move more than {MOVED_MAX:,} znodes; copy, then delete")
     return originals
@@ -177,50 +229,78 @@ async def _test_deletion(zk: Client, path: str) -> None:
         await transaction.commit()
 
 
-async def _find_equal_copies(
-    zk: Client, originals: Listing, root: str, target: str, progress: Progress, *, is_finished: bool
-) -> dict[str, Copy]:
-    """Return the copies that exist, by the paths of their originals. Raises `ApiError` if one differs.
-    Until the copy `is_finished`, it may have the temporary ACL entries of an import."""
-    copies: dict[str, Copy] = {}
-    with progress.progress("comparing", len(originals)) as advance:
-        for batch in batches(originals, size=lambda path: originals[path].size, max_bytes=READ_BATCH_BYTES):
+async def _compare(
+    zk: Client, paths: Sequence[str], root: str, target: str, progress: Progress, *, is_finished: bool
+) -> Comparison:
+    """Compare the originals at `paths` with those copies that exist. Raises `ApiError` if one differs.
+    Until the copy `is_finished`, it may have the temporary ACL entries of an import.
+
+    The result has the states from before the data was read, so a later change is never taken as compared.
+    """
+    comparison = Comparison({}, {})
+    with progress.progress("comparing", len(paths)) as advance:
+        for batch in batches(paths, size=len):
             targets = {path: rebased(path, root, target) for path in batch}
-            contents = await _read_contents(zk, [*batch, *targets.values()], with_temporary=is_finished)
-            for path, copy_path in targets.items():
-                if path in contents and copy_path in contents:
-                    _check_equal(path, contents[path], copy_path, contents[copy_path])
-                    copies[path] = Copy(copy_path, contents[copy_path].version)
+            found = await _read_metadata(zk, [*batch, *targets.values()], with_temporary=is_finished)
+            existing = [path for path in batch if path in found]
+            pairs = [(found[path], found[targets[path]]) for path in existing if targets[path] in found]
+            comparison.originals.update((path, state_of(found[path].stat)) for path in existing)
+            for group in batches(pairs, size=_data_size, max_bytes=READ_BATCH_BYTES):
+                comparison.copies.update(await _compare_pairs(zk, group))
             advance(len(batch))
+    return comparison
+
+
+def _data_size(pair: tuple[Metadata, Metadata]) -> int:
+    return sum(znode.stat.data_length for znode in pair)
+
+
+async def _compare_pairs(zk: Client, pairs: Sequence[tuple[Metadata, Metadata]]) -> Mapping[str, Copy]:
+    """Return the copies of the pairs that still exist, by the paths of their originals."""
+    paths = [znode.path for pair in pairs for znode in pair]
+    nodes = _without_missing(paths, await read_data(zk, paths))
+    copies: dict[str, Copy] = {}
+    for original, copied in pairs:
+        if original.path in nodes and copied.path in nodes:
+            _check_equal(original, copied, has_equal_data=nodes[original.path][0] == nodes[copied.path][0])
+            copies[original.path] = Copy(copied.path, copied.stat.version)
     return copies
 
 
-def _check_equal(path: str, original: Content, copy_path: str, copied: Content) -> None:
+def _check_equal(original: Metadata, copied: Metadata, *, has_equal_data: bool) -> None:
+    if any(map(is_temporary, copied.acl - original.acl)):
+        raise _temporary_entry_error(copied.path)
     if any(map(is_hidden, original.acl | copied.acl)):
         raise _hidden_acl_error()
-    if original.data != copied.data:
+    if kind_of(original.stat) != kind_of(copied.stat):
+        difference = "kinds, such as persistent and ephemeral"
+    elif not has_equal_data:
         difference = "data"
     elif original.acl != copied.acl:
         difference = "ACLs"
     else:
         return
-    message = f"{path} and {copy_path} have different {difference}. Make them equal before you continue"
+    message = (
+        f"{original.path} and {copied.path} have different {difference}. Make them equal before you continue"
+    )
     raise ApiError(409, "different", message)
 
 
-async def _read_contents(zk: Client, paths: Sequence[str], *, with_temporary: bool) -> dict[str, Content]:
-    """Return the content of each of the znodes that exists."""
-    contents: dict[str, Content] = {}
-    nodes = await read_data(zk, paths)
-    acls = await for_each(paths, zk.get_acl)
-    for path, node, acl in zip(paths, nodes, acls, strict=True):
-        if isinstance(node, NoNode) or isinstance(acl, NoNode):
-            continue
-        if isinstance(node, CoordError):
-            raise type(node)(path=path, operation="copy")
-        if isinstance(acl, CoordError):
-            raise acl
-        data, stat = node
-        entries = frozenset(entry for entry in acl[0] if with_temporary or not is_temporary(entry))
-        contents[path] = Content(data, entries, stat.version)
-    return contents
+async def _read_metadata(zk: Client, paths: Sequence[str], *, with_temporary: bool) -> dict[str, Metadata]:
+    """Return the ACL and the Stat of each of the znodes that exists."""
+    found: dict[str, Metadata] = {}
+    for path, (acl, stat) in _without_missing(paths, await for_each(paths, zk.get_acl)).items():
+        entries = frozenset(entry for entry in acl if with_temporary or not is_temporary(entry))
+        found[path] = Metadata(path, entries, stat)
+    return found
+
+
+def _without_missing(paths: Sequence[str], results: Sequence[T | CoordError]) -> dict[str, T]:
+    """Return the results by path. Raises the first error other than `NoNode`."""
+    found: dict[str, T] = {}
+    for path, result in zip(paths, results, strict=True):
+        if not isinstance(result, CoordError):
+            found[path] = result
+        elif not isinstance(result, NoNode):
+            raise type(result)(path=path, operation="copy")
+    return found

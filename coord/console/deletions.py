@@ -8,11 +8,13 @@ ones, nothing is deleted, and the error has a new preview.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
-from coord import BadArguments, BadVersion, Client, NoAuth, NoNode, NotEmpty, RequestFailed
+from coord import BadArguments, BadVersion, Client, CoordError, NoAuth, NoNode, NotEmpty, RequestFailed
 from coord.client.protocol.requests import check_listed_paths
 from coord.console.arguments import get_int, get_str, get_str_list, get_zxid
 from coord.console.errors import ApiError
@@ -29,8 +31,9 @@ from coord.console.listings import (
 from coord.console.streaming import Progress
 from coord.console.writes import Fields, check_not_recreated, recreated_error
 from coord.internal.retry import idempotent
+from coord.internal.tasks import gather
 from coord.tools.subtrees.commands import check_deletable
-from coord.tools.subtrees.walk import batches, for_each
+from coord.tools.subtrees.walk import batches, for_each, read_data
 from coord.wire.paths import parent_of
 
 PREVIEWED_MAX: Final = 1000
@@ -116,7 +119,11 @@ async def _list_confirmed(zk: Client, roots: Sequence[str], fields: Fields, prog
 
 class Deletion:
     """Deletes the znodes of a listing, children first, and stops at one that was recreated or has a new
-    child. A znode that has one of the `copies` is deleted only while both are unchanged."""
+    child. A znode that has one of the `copies` is deleted only while both are unchanged.
+
+    A transaction cannot depend on a czxid, so each batch is checked just before it is deleted. That check is
+    sent together with the previous transaction. Only if either fails, each znode's Stat is read.
+    """
 
     def __init__(self, zk: Client, listing: Listing, copies: Mapping[str, Copy] | None = None) -> None:
         self._zk = zk
@@ -124,18 +131,58 @@ class Deletion:
         self._copies = copies or {}
 
     async def run(self, progress: Progress, label: str = "deleting") -> None:
+        all_batches = list(batches(reversed(list(self._listing)), size=self._size))
+        all_batches.append([])  # nothing follows the last batch
         with progress.progress(label, len(self._listing)) as advance:
-            for batch in batches(reversed(list(self._listing)), size=self._request_size):
-                if await self._delete_together(batch):
+            is_unchanged = await self._is_unchanged(all_batches[0])
+            for batch, following in pairwise(all_batches):
+                steps = (partial(self._try_commit, batch), partial(self._is_unchanged, following))
+                is_deleted = False
+                if is_unchanged:
+                    is_deleted, is_unchanged = await gather(lambda step: step(), steps)
+                if is_deleted:
                     advance(len(batch))
-                    continue
-                for path in batch:  # delete one at a time, to find the znode that cannot be deleted
-                    await self._delete_one(path)
-                    advance(1)
+                else:
+                    await self._delete_remaining(batch, advance)
+                    is_unchanged = await self._is_unchanged(following)
 
-    def _request_size(self, path: str) -> int:
+    def _size(self, path: str) -> int:
+        """Return the bytes that a znode adds to the check and the transaction of its batch."""
         copy = self._copies.get(path)
-        return len(path) + (len(copy.path) if copy else 0)
+        return len(path) + (len(copy.path) + self._listing[path].size if copy else 0)
+
+    async def _is_unchanged(self, paths: Sequence[str]) -> bool:
+        """Whether a few requests show that the znodes are the listed ones."""
+        if not paths:
+            return True
+        try:
+            if self._copies:  # Only an original's own Stat shows a new ACL.
+                nodes = await read_data(self._zk, paths)
+                return all(
+                    isinstance(node, tuple) and state_of(node[1]) == self._listing[path]
+                    for path, node in zip(paths, nodes, strict=True)
+                )
+            # A recreated znode is a new child of its parent.
+            parents = {parent_of(path) if parent_of(path) in self._listing else path for path in paths}
+            stats = await read_stats(self._zk, list(parents))
+        except CoordError:  # `_delete_remaining` retries or reports it
+            return False
+        return all(path in stats and state_of(stats[path]) == self._listing[path] for path in parents)
+
+    async def _try_commit(self, paths: Sequence[str]) -> bool:
+        try:
+            await self._commit(paths)
+        except CoordError:  # `_delete_remaining` retries or reports it
+            return False
+        return True
+
+    async def _delete_remaining(self, paths: Sequence[str], advance: Callable[[int], object]) -> None:
+        if await self._delete_together(paths):
+            advance(len(paths))
+            return
+        for path in paths:  # delete one at a time, to find the znode that cannot be deleted
+            await self._delete_one(path)
+            advance(1)
 
     async def _delete_together(self, paths: Sequence[str]) -> bool:
         try:
@@ -160,13 +207,19 @@ class Deletion:
     @idempotent(new_session=False)
     async def _delete_unchanged(self, paths: Sequence[str]) -> None:
         """Delete those of the znodes that still exist, in one transaction."""
-        transaction = self._zk.transaction()
-        for path, stat in (await read_stats(self._zk, paths)).items():
+        stats = await read_stats(self._zk, paths)
+        for path, stat in stats.items():
             listed = self._listing[path]
-            copy = self._copies.get(path)
-            if stat.czxid != listed.czxid or (copy and state_of(stat) != listed):
+            is_modified = (stat.version, stat.aversion) != (listed.version, listed.aversion)
+            if stat.czxid != listed.czxid or (is_modified and path in self._copies):
                 raise changed_error(path)
-            transaction.delete(path, version=listed.version if copy else -1)
+        await self._commit(list(stats))
+
+    async def _commit(self, paths: Sequence[str]) -> None:
+        transaction = self._zk.transaction()
+        for path in paths:
+            copy = self._copies.get(path)
+            transaction.delete(path, version=self._listing[path].version if copy else -1)
             if copy:
                 transaction.check(copy.path, copy.version)
         await transaction.commit()

@@ -101,7 +101,8 @@ class Console:
             fields.setdefault("scheme", "digest")
             scheme = get_choice(fields, "scheme", LOGIN_SCHEMES)
             credentials = ((scheme, f"{user}:{password}"),)
-            await self._check_credentials(credentials)
+            if scheme == "sasl" or not self.clients.outage:  # no server can check a digest password
+                await self._check_credentials(credentials)
         except ApiError as api_error:
             return api_error.response()
         self.logins.end(token_of(request))

@@ -3,25 +3,31 @@
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, NamedTuple
 
-from coord import Client, CoordError, NoAuth, NoNode, Stat
+from coord import Client, CoordError, GetChildren, NoAuth, NoNode, Stat
+from coord.client.compound_operations import READS_IN_FLIGHT, read_many, stat_many
+from coord.client.protocol.requests import check_listed_paths
 from coord.tools.subtrees.exporter import kind_of
-from coord.tools.subtrees.walk import Walk, for_each
+from coord.tools.subtrees.walk import LISTS_PER_REQUEST, NAMES_PER_REQUEST, PATHS_PER_STEP, batches, for_each
 
 PATHS_SHOWN: Final = 8
 
 
 class ZnodeState(NamedTuple):
-    """The part of a Stat that shows whether a znode was recreated, or has new data or a new ACL."""
+    """The part of a Stat that shows whether a znode was recreated, or has new data, a new ACL or a new child.
+    Deleting a child does not change it."""
 
     czxid: int
     version: int
     aversion: int
     size: int
     is_ephemeral: bool
+    child_creations: int
 
 
 Listing = Mapping[str, ZnodeState]
@@ -29,7 +35,11 @@ Listing = Mapping[str, ZnodeState]
 
 
 def state_of(stat: Stat) -> ZnodeState:
-    return ZnodeState(stat.czxid, stat.version, stat.aversion, stat.data_length, kind_of(stat).ephemeral)
+    is_ephemeral = kind_of(stat).ephemeral
+    child_creations = (stat.cversion + stat.num_children) // 2  # cversion counts creations and deletions
+    return ZnodeState(
+        stat.czxid, stat.version, stat.aversion, stat.data_length, is_ephemeral, child_creations
+    )
 
 
 async def newest_zxid(zk: Client) -> int:
@@ -42,11 +52,15 @@ async def newest_zxid(zk: Client) -> int:
 async def read_stats(zk: Client, paths: Sequence[str]) -> dict[str, Stat]:
     """Return the Stat of each of the znodes that exists."""
     stats: dict[str, Stat] = {}
-    for path, stat in zip(paths, await for_each(paths, zk.exists), strict=True):
-        if isinstance(stat, CoordError):
-            raise stat
-        if stat is not None:
-            stats[path] = stat
+    groups = list(batches(paths, size=len, count=READS_IN_FLIGHT))  # `stat_many` sends this many at once
+    for group, results in zip(groups, await for_each(groups, partial(stat_many, zk)), strict=True):
+        if isinstance(results, CoordError):
+            raise results
+        for path, stat in zip(group, results, strict=True):
+            if isinstance(stat, CoordError):
+                raise stat
+            if stat is not None:
+                stats[path] = stat
     return stats
 
 
@@ -59,18 +73,33 @@ async def list_subtrees(
     limit: float = math.inf,
 ) -> Listing:
     """List those of the `roots` that exist, and their descendants. The listing ends early once it has more
-    than `limit` znodes."""
-    stats = await read_stats(zk, roots)
-    listing = {path: state_of(stat) for path, stat in stats.items()}
-    parents = [path for path, stat in stats.items() if stat.num_children]
-    for parent in parents:
-        walk = Walk(zk, parent, operation)
-        with suppress(NoNode):  # another client has deleted the parent
-            while len(listing) <= limit and (paths := await walk.next()):
-                for path, stat in (await read_stats(zk, paths)).items():
-                    listing[path] = state_of(stat)
-                advance(len(paths))
+    than `limit` znodes. A parent's state is read before its children are listed."""
+    listing: dict[str, ZnodeState] = {}
+    pending = deque(roots)
+    while pending and len(listing) <= limit:
+        paths = [pending.popleft() for _ in range(min(len(pending), PATHS_PER_STEP))]
+        stats = await read_stats(zk, paths)
+        listing.update((path, state_of(stat)) for path, stat in stats.items())
+        pending.extend(await _list_children(zk, stats, operation))
+        advance(len(stats))
     return listing
+
+
+async def _list_children(zk: Client, stats: Mapping[str, Stat], operation: str) -> list[str]:
+    """Return the paths of the children of these znodes."""
+    counts = {path: stat.num_children for path, stat in stats.items() if stat.num_children}
+    children: list[str] = []
+    for parents in batches(
+        counts, size=counts.__getitem__, count=LISTS_PER_REQUEST, max_bytes=NAMES_PER_REQUEST
+    ):
+        results = await read_many(zk, [GetChildren(path) for path in parents], batch=len(parents))
+        for parent, names in zip(parents, results, strict=True):
+            if isinstance(names, list):
+                children += (f"{parent.rstrip('/')}/{name}" for name in sorted(names))
+            elif isinstance(names, CoordError) and not isinstance(names, NoNode):
+                raise type(names)(path=parent, operation=operation)
+    check_listed_paths(zk.chroot, children, operation)
+    return children
 
 
 def ephemerals_in(listing: Listing) -> list[str]:

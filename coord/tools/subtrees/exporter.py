@@ -56,6 +56,7 @@ class Exporter:
         self._zk = zk
         self._with_ephemerals = with_ephemerals
         self.skipped_ephemerals = 0
+        self.last_skipped_ephemeral: str | None = None
         self.hidden_acls = 0
         """The number of ACLs with password hashes that the server hides from this client."""
         self._batch_size = DATA_PER_REQUEST
@@ -117,6 +118,7 @@ class Exporter:
         ephemeral, container, ttl_ms = kind_of(stat)
         if ephemeral and not self._with_ephemerals:
             self.skipped_ephemerals += 1
+            self.last_skipped_ephemeral = path
             return []
         self.hidden_acls += any(map(is_hidden, acl))
         return [Znode(path, data, tuple(acl), ttl_ms, container, ephemeral)]

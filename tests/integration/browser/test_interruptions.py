@@ -75,9 +75,7 @@ def test_an_interrupted_move_names_the_complete_path(
 
 
 def test_a_move_keeps_all_originals_if_one_has_changed(page: Any, address: str, zk: Any, source: str) -> None:
-    route = copy_for_a_move(page, address, source)
-    zk.set(f"{source}/a", b"refunded")
-    route.continue_()
+    fail_at_a_difference(page, address, zk, source)
     error = page.locator(".form-error")
     expect(error).to_contain_text(f"{source}/a and {source}-moved/a have different data")
     expect(error).to_contain_text(f"Nothing was deleted, so {source} has all the data")
@@ -96,12 +94,47 @@ def test_a_move_is_finished_in_a_new_dialog(page: Any, address: str, zk: Any, so
     finish_move(page, zk, source)
 
 
-def test_a_stopped_copy_names_the_complete_path(page: Any, address: str, source: str) -> None:
-    choose(page, address, source, "Copy")
+@pytest.mark.parametrize("item", ["Copy", "Move"])
+def test_an_attempt_without_an_answer_calls_no_path_complete(
+    page: Any, address: str, source: str, item: str
+) -> None:
+    choose(page, address, source, item)
+    page.get_by_label("New path").fill(f"{source}-moved")
     page.route(re.compile(r"/api/copy\b"), lambda route: None, times=1)
     confirm(page)
     page.get_by_role("button", name="Stop").click()
-    expect(page.locator(".form-error")).to_contain_text(f"{source} has all the data")
+    expect(page.locator(".form-error")).to_contain_text(f"Delete neither {source} nor {source}-moved")
+
+
+def fail_at_a_difference(page: Any, address: str, zk: Any, source: str) -> None:
+    route = copy_for_a_move(page, address, source)
+    zk.set(f"{source}/a", b"refunded")
+    route.continue_()
+    expect(page.locator(".form-error")).to_contain_text("have different data")
+
+
+def test_a_resumed_move_does_not_call_the_source_complete(
+    page: Any, address: str, zk: Any, source: str
+) -> None:
+    fail_at_a_difference(page, address, zk, source)
+    zk.delete(f"{source}/b")  # as another user's move
+    confirm(page)
+    expect(page.locator(".form-error")).to_contain_text(f"Delete neither {source} nor {source}-moved")
+
+
+@pytest.mark.parametrize("resumes", [True, False])
+def test_a_move_that_another_user_has_finished_offers_no_rest(
+    page: Any, address: str, zk: Any, source: str, resumes: bool
+) -> None:
+    if resumes:
+        fail_at_a_difference(page, address, zk, source)
+    else:
+        open_move(page, address, source)
+        zk.create(f"{source}-moved")
+    zk.delete_recursive(source)
+    confirm(page)
+    expect(page.locator(".form-error")).to_contain_text("Another client has moved or deleted it")
+    expect(page.locator(".form-error")).not_to_contain_text("Move the rest")
 
 
 def test_a_failed_import_explains_its_acl_entries(page: Any, address: str, root: str) -> None:

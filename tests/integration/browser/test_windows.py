@@ -72,13 +72,18 @@ def open_window(profile: Any, address: str, path: str) -> Any:
     return page
 
 
-def log_in(page: Any, user: str) -> None:
+def submit_login(page: Any, user: str) -> None:
     page.get_by_role("button", name="Log in").first.press("Enter")
     page.get_by_label("User", exact=True).fill(user)
     page.get_by_label("Password").fill(PASSWORDS[user])
     page.get_by_label("Scheme").select_option("sasl")
     page.get_by_label("Password").press("Enter")
-    expect(page.locator("body")).to_contain_text(user)
+
+
+def log_in(page: Any, user: str) -> None:
+    """Log in, and wait until the window has reloaded itself, which would interrupt any other navigation."""
+    submit_login(page, user)
+    expect(page.locator("#user-button")).to_have_accessible_name(f"Logged in as {user}")
 
 
 def log_out(page: Any) -> None:
@@ -117,7 +122,7 @@ def test_an_unsaved_edit_is_hidden_until_its_user_returns(profile: Any, address:
     page.get_by_role("button", name="Reload").press("Enter")
     assert "invoices" not in page.content()
     expect(page.get_by_role("textbox")).to_have_count(0)
-    log_in(page, "ann")
+    submit_login(page, "ann")
     expect(page.get_by_label("Unsaved edit")).to_have_value("invoices, edited")
 
 
@@ -157,6 +162,7 @@ def test_a_move_that_a_login_has_interrupted_says_where_the_data_is(
     route.fulfill(response=response)
     expect(page.locator("main")).to_contain_text("The change did not finish")
     expect(page.locator("main")).to_contain_text(f"Do not delete {root}/orders-moved: it has all the data")
+    expect(page.locator("main")).not_to_contain_text("click")
     assert zk.children(f"{root}/orders-moved") == zk.children(f"{root}/orders") == ["a"]
 
 

@@ -9,9 +9,10 @@ from starlette.applications import Starlette
 from trio.testing import wait_all_tasks_blocked
 
 import coord
-from coord.console import logins
+from coord.console import endpoints, logins
 from coord.console.logins import LOGIN_HEADER
 from coord.testing import EmbeddedServer
+from tests.support.waiting import until
 from tests.unit.console.http_client import browser
 
 
@@ -84,3 +85,18 @@ async def test_an_expiry_ends_the_streams(page: httpx2.AsyncClient, monkeypatch:
     await log_in(page, "ann")
     await expect_end_of_stream(page, "live")
     assert (await page.get("api/console")).json()["user"] is None
+
+
+async def test_only_a_sasl_login_needs_a_server(
+    server: EmbeddedServer, page: httpx2.AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def names_the_outage() -> bool:
+        return "no connection to" in (await page.get("api/znode?path=/")).text
+
+    await page.get("api/znode?path=/")
+    await server.stop()
+    monkeypatch.setattr(endpoints, "REQUEST_TIMEOUT_SECONDS", 0.2)
+    await until(names_the_outage)
+    await log_in(page, "ann")
+    refused = await page.post("api/login", json={"user": "bob", "password": "secret", "scheme": "sasl"})
+    assert refused.json()["error"]["kind"] == "no_answer"

@@ -9,6 +9,7 @@ from typing import Any
 
 import httpx2
 import pytest
+import trio
 
 import coord
 from coord.console.copies import copy
@@ -16,6 +17,8 @@ from coord.console.deletions import Copy, Deletion
 from coord.console.errors import ApiError
 from coord.console.listings import list_subtrees
 from coord.console.streaming import Progress
+from coord.testing import EmbeddedServer
+from coord.tools.server_queries import query_listings
 from coord.tools.subtrees.export_format import FORMATS, Format, Writer
 from tests.support.exports import READ_ONLY, export_with_one_child
 
@@ -213,6 +216,7 @@ Change = Callable[[coord.Client], Awaitable[object]]
     [
         (recreate_leaf, "another client has changed /a/b/c"),
         (protect_leaf, "another client has changed /a/b"),
+        (lambda zk: zk.set_acl("/a/b/c", coord.READ_ACL), "another client has changed /a/b/c"),
         (lambda zk: zk.set("/a/b/c", b"new"), "another client has changed /a/b/c"),
         (lambda zk: zk.create("/a/b/c/new"), "another client has created a child of /a/b/c"),
         (lambda zk: zk.set("/x/b/c", b"new"), "another client has changed /x/b/c"),
@@ -286,3 +290,84 @@ async def test_a_built_in_znode_is_not_deleted_or_moved(page: httpx2.AsyncClient
 async def test_the_header_has_the_exported_path(page: httpx2.AsyncClient, form: Format) -> None:
     start = base64.b64encode(Writer(form, "/db1:5432").header() + b"{").decode()
     assert (await page.post("api/header", json={"data": start})).json() == {"path": "/db1:5432"}
+
+
+@pytest.mark.parametrize(("method", "url"), [("POST", "api/copy"), ("DELETE", "api/originals")])
+async def test_an_ephemeral_znode_is_no_copy_of_a_persistent_one(
+    page: httpx2.AsyncClient, zk: coord.Client, method: str, url: str
+) -> None:
+    await zk.create("/a/b", make_parents=True)
+    await zk.create("/x/b", ephemeral=True, make_parents=True)
+    refused = await work(page, method, url, json={**MOVE, "resume": True})
+    assert "/a/b and /x/b have different kinds" in refused["error"]["message"]
+    assert await zk.children("/a") == ["b"]
+
+
+@pytest.mark.parametrize("root", ["/a", "/a/b", "/a/b/c"])
+async def test_a_deletion_keeps_a_znode_that_was_recreated_after_its_listing(
+    zk: coord.Client, root: str
+) -> None:
+    await fill(zk)
+    listing = await list_subtrees(zk, [root], "delete")
+    await recreate_leaf(zk)
+    with pytest.raises(ApiError, match="another client has changed /a/b/c"):
+        await Deletion(zk, listing).run(Progress())
+    assert await zk.exists("/a/b/c") is not None
+
+
+async def test_a_deletion_tolerates_new_data_and_missing_znodes(zk: coord.Client) -> None:
+    await fill(zk)
+    listing = await list_subtrees(zk, ["/a"], "delete")
+    await zk.set("/a/b", b"new")
+    await zk.delete("/a/d")
+    await Deletion(zk, listing).run(Progress())
+    assert await zk.exists("/a") is None
+
+
+async def test_the_requests_per_znode_are_bounded(
+    server: EmbeddedServer, page: httpx2.AsyncClient, zk: coord.Client
+) -> None:
+    async def received() -> int:
+        [text] = (await query_listings(server.connect_string, "srvr")).responses.values()
+        return int(text.partition("Received: ")[2].split()[0])
+
+    count = 1200
+    async with zk.transaction() as transaction:
+        transaction.create("/a")
+        for number in range(count):
+            transaction.create(f"/a/{number}")
+    start = await received()
+    assert await transfer(page, **MOVE) == {"end": []}
+    moved = await received()
+    assert await work(page, "DELETE", "api/znode", json={"path": "/x", "zxid": 2**62}) == {"end": []}
+    assert await received() - moved < 1.1 * count
+    assert moved - start < 3.5 * count
+
+
+@pytest.mark.parametrize("lacks_child", [True, False])
+async def test_a_move_names_the_acl_entry_from_before_a_restart(
+    page: httpx2.AsyncClient, zk: coord.Client, lacks_child: bool
+) -> None:
+    protected = coord.ACL(coord.Perms.READ | coord.Perms.DELETE, coord.Id("world", "anyone"))
+    leftover = coord.ACL(coord.Perms.ALL, coord.Id("digest", "coord-import:former"))
+    await zk.create("/a/child", make_parents=True)
+    await zk.create("/x" if lacks_child else "/x/child", make_parents=True)
+    await zk.set_acl("/a", [protected])
+    await zk.set_acl("/x", [protected, leftover])
+    message = (await transfer(page, **MOVE, resume=True))["error"]["message"]
+    assert "an ACL entry for the user coord-import on /x." in message
+    assert "choose another path" in message
+    assert await transfer(page, path="/a", to="/y", move=True) == {"end": []}
+
+
+async def test_the_second_of_two_simultaneous_moves_finds_the_target(zk: coord.Client) -> None:
+    class Overtaken(Progress):
+        def progress(self, label: str, total: int | None = None) -> Any:
+            if label == "reading":
+                nursery.start_soon(zk.create, "/x")
+            return super().progress(label, total)
+
+    await fill(zk)
+    async with trio.open_nursery() as nursery:
+        with pytest.raises(ApiError, match=r"^/x already exists$"):
+            await copy(zk, MOVE, Overtaken(), secret=b"")

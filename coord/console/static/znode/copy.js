@@ -27,9 +27,8 @@ export function openCopy({ path, stat }, isMove) {
         ? "The whole subtree is moved, unless it has ephemeral znodes. " +
           "Applications that use the old path are not redirected."
         : "The whole subtree is copied with its ACLs.";
-    let attempt = null; // the latest one: {target, resumes, isCopied, isTargetFound}
+    let attempt = null; // the latest one: {target, resumes, isCopied, error}
     let unfinished = null; // the target that the dialog offers to complete
-    let foundTarget = null; // a target that existed before, possibly from a move that has deleted originals
     let movedTo = null; // the target for which an interrupted attempt may have deleted originals
     const dialog = openDialog(
         isMove ? "Move or rename" : "Copy",
@@ -44,7 +43,7 @@ export function openCopy({ path, stat }, isMove) {
 
     async function run(onProgress, signal) {
         const target = to.value;
-        attempt = { target, resumes: target === unfinished, isCopied: false, isTargetFound: false };
+        attempt = { target, resumes: target === unfinished, isCopied: false, error: null };
         if (target === path) throw new Error("The new path must differ from the current one.");
         const body = { path, to: target, move: isMove, czxid: stat.czxid, resume: attempt.resumes };
         let notes = [];
@@ -53,8 +52,8 @@ export function openCopy({ path, stat }, isMove) {
             attempt.isCopied = true;
             if (isMove) await runLongWrite("DELETE", "originals", body, onProgress, signal);
         } catch (error) {
-            attempt.isTargetFound = error.kind === "target_exists";
-            const wasFinished = target === movedTo && error.kind === "no_node" && error.details.path === path;
+            attempt.error = error;
+            const wasFinished = target === movedTo && isSourceGone(error);
             if (!wasFinished) throw error; // Stop can come too late
         }
         if (isMove) moveDrafts(path, target);
@@ -62,17 +61,27 @@ export function openCopy({ path, stat }, isMove) {
         return () => goTo("tree", target);
     }
 
+    function isSourceGone(error) {
+        return error?.kind === "no_node" && error.details.path === path;
+    }
+
     function onFailure(progress, isFinal) {
-        const { target, resumes, isCopied, isTargetFound } = attempt;
-        if (isTargetFound) return offerExistingTarget(target);
+        const { target, resumes, isCopied, error } = attempt;
+        if (isSourceGone(error))
+            return `Another client has moved or deleted it. If ${target} exists, keep it: it may have the only copy.`;
+        if (error?.kind === "target_exists") return offerExistingTarget(target);
+        if (error?.kind === "temporary_acl") return describeSource(target, false); // the error says how to finish
         if (isFinal && !resumes && !isCopied && !hasWritten(progress)) return null;
-        if (isCopied || progress.doing) offerToResume(target); // the server has accepted the target
-        const finish = `To finish, click “${unfinished === target ? resumeText : verb}”.`;
+        const isAccepted = isCopied || Boolean(progress.doing); // the server checks the target before any step
+        if (isAccepted) offerToResume(target);
+        // A change of the login closes the dialog, and its page has its own advice.
+        const finish = dialog.open && `To finish, click “${unfinished === target ? resumeText : verb}”.`;
         const isDeleting = isCopied && (!isFinal || (progress.doing === DELETING && progress.done > 0));
         if (!isDeleting) {
             const mayKeepEntries = !isCopied && (!isFinal || hasWritten(progress));
             const entries = mayKeepEntries && describeTemporaryAcls(progress);
-            return [describeCount(progress, "importing", "copied"), describeSource(target), finish, entries];
+            const source = describeSource(target, isAccepted && !resumes);
+            return [describeCount(progress, "importing", "copied"), source, finish, entries];
         }
         movedTo = target;
         return [
@@ -82,19 +91,22 @@ export function openCopy({ path, stat }, isMove) {
         ];
     }
 
-    /** Says where the data is, if the latest attempt has deleted nothing. */
-    function describeSource(target) {
-        if (isMove && (movedTo !== null || target === foundTarget))
-            return `Delete neither ${path} nor ${target}: each may have data that the other lacks.`;
-        return `Nothing was deleted, so ${path} has all the data. The copy at ${target} may be incomplete.`;
+    /** Says where the data is, if the latest attempt has deleted nothing. Only a new target rules out an earlier move. */
+    function describeSource(target, isTargetNew) {
+        if (isTargetNew && movedTo === null)
+            return `Nothing was deleted, so ${path} has all the data. The copy at ${target} may be incomplete.`;
+        return (
+            "This attempt has deleted nothing. " +
+            `Delete neither ${path} nor ${target}: each may have data that the other lacks.`
+        );
     }
 
     function offerExistingTarget(target) {
-        foundTarget = target;
         offerToResume(target);
         return [
             "If an interrupted move has left it, do not delete it: it may have the only copy of some znodes.",
-            `Choose another path, or click “${resumeText}”, which adds the missing znodes and overwrites nothing.`,
+            dialog.open &&
+                `Choose another path, or click “${resumeText}”, which adds the missing znodes and overwrites nothing.`,
         ];
     }
 

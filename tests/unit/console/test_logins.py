@@ -91,7 +91,7 @@ async def test_only_a_sasl_login_needs_a_server(
     server: EmbeddedServer, page: httpx2.AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def names_the_outage() -> bool:
-        return "no connection to" in (await page.get("api/znode?path=/")).text
+        return server.connect_string in (await page.get("api/znode?path=/")).text
 
     await page.get("api/znode?path=/")
     await server.stop()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 
 import pytest
 
@@ -55,7 +56,8 @@ def test_a_search_shows_its_age_and_is_repeated_only_on_request(site, view):
     expect(page.get_by_text("The last search found no")).to_be_visible()
     add_newcomers(zk)
     for hours in (1, 2):
-        page.clock.fast_forward(3_600_000)
+        page.clock.set_system_time(time.time() + hours * 3600 + 60)
+        page.clock.fast_forward(4000)  # the view polls once; a longer jump would look like an outage
         expect(page.locator(".search-age")).to_have_text(re.compile(f"Searched {hours} hours? ago"))
     page.get_by_role("button", name="Search again").click()
     expect(page.locator("main")).to_contain_text("/newcomer")

@@ -10,11 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
-from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
-from coord import BadArguments, BadVersion, Client, CoordError, NoAuth, NoNode, NotEmpty, RequestFailed
+from coord import BadArguments, BadVersion, Client, NoAuth, NoNode, NotEmpty, RequestFailed
 from coord.client.protocol.requests import check_listed_paths
 from coord.console.arguments import get_int, get_str, get_str_list, get_zxid
 from coord.console.errors import ApiError
@@ -26,14 +24,12 @@ from coord.console.listings import (
     newest_zxid,
     paths_json,
     read_stats,
-    state_of,
 )
 from coord.console.streaming import Progress
 from coord.console.writes import Fields, check_not_recreated, recreated_error
 from coord.internal.retry import idempotent
-from coord.internal.tasks import gather
 from coord.tools.subtrees.commands import check_deletable
-from coord.tools.subtrees.walk import batches, for_each, read_data
+from coord.tools.subtrees.walk import batches, for_each
 from coord.wire.paths import parent_of
 
 PREVIEWED_MAX: Final = 1000
@@ -121,8 +117,8 @@ class Deletion:
     """Deletes the znodes of a listing, children first, and stops at one that was recreated or has a new
     child. A znode that has one of the `copies` is deleted only while both are unchanged.
 
-    A transaction cannot depend on a czxid, so each batch is checked just before it is deleted. That check is
-    sent together with the previous transaction. Only if either fails, each znode's Stat is read.
+    A transaction cannot depend on a czxid, so each batch is checked just before it is deleted. The batches
+    are not pipelined, because a znode that is recreated between its check and its transaction would be lost.
     """
 
     def __init__(self, zk: Client, listing: Listing, copies: Mapping[str, Copy] | None = None) -> None:
@@ -131,52 +127,16 @@ class Deletion:
         self._copies = copies or {}
 
     async def run(self, progress: Progress, label: str = "deleting") -> None:
-        all_batches = list(batches(reversed(list(self._listing)), size=self._size))
-        all_batches.append([])  # nothing follows the last batch
         with progress.progress(label, len(self._listing)) as advance:
-            is_unchanged = await self._is_unchanged(all_batches[0])
-            for batch, following in pairwise(all_batches):
-                steps = (partial(self._try_commit, batch), partial(self._is_unchanged, following))
-                is_deleted = False
-                if is_unchanged:
-                    is_deleted, is_unchanged = await gather(lambda step: step(), steps)
-                if is_deleted:
-                    advance(len(batch))
-                else:
-                    await self._delete_remaining(batch, advance)
-                    is_unchanged = await self._is_unchanged(following)
+            for batch in batches(reversed(list(self._listing)), size=self._size):
+                await self._delete_batch(batch, advance)
 
     def _size(self, path: str) -> int:
-        """Return the bytes that a znode adds to the check and the transaction of its batch."""
+        """Return the bytes that a znode adds to the transaction of its batch."""
         copy = self._copies.get(path)
-        return len(path) + (len(copy.path) + self._listing[path].size if copy else 0)
+        return len(path) + (len(copy.path) if copy else 0)
 
-    async def _is_unchanged(self, paths: Sequence[str]) -> bool:
-        """Whether a few requests show that the znodes are the listed ones."""
-        if not paths:
-            return True
-        try:
-            if self._copies:  # Only an original's own Stat shows a new ACL.
-                nodes = await read_data(self._zk, paths)
-                return all(
-                    isinstance(node, tuple) and state_of(node[1]) == self._listing[path]
-                    for path, node in zip(paths, nodes, strict=True)
-                )
-            # A recreated znode is a new child of its parent.
-            parents = {parent_of(path) if parent_of(path) in self._listing else path for path in paths}
-            stats = await read_stats(self._zk, list(parents))
-        except CoordError:  # `_delete_remaining` retries or reports it
-            return False
-        return all(path in stats and state_of(stats[path]) == self._listing[path] for path in parents)
-
-    async def _try_commit(self, paths: Sequence[str]) -> bool:
-        try:
-            await self._commit(paths)
-        except CoordError:  # `_delete_remaining` retries or reports it
-            return False
-        return True
-
-    async def _delete_remaining(self, paths: Sequence[str], advance: Callable[[int], object]) -> None:
+    async def _delete_batch(self, paths: Sequence[str], advance: Callable[[int], object]) -> None:
         if await self._delete_together(paths):
             advance(len(paths))
             return
@@ -213,11 +173,8 @@ class Deletion:
             is_modified = (stat.version, stat.aversion) != (listed.version, listed.aversion)
             if stat.czxid != listed.czxid or (is_modified and path in self._copies):
                 raise changed_error(path)
-        await self._commit(list(stats))
-
-    async def _commit(self, paths: Sequence[str]) -> None:
         transaction = self._zk.transaction()
-        for path in paths:
+        for path in stats:
             copy = self._copies.get(path)
             transaction.delete(path, version=self._listing[path].version if copy else -1)
             if copy:

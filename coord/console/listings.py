@@ -19,15 +19,12 @@ PATHS_SHOWN: Final = 8
 
 
 class ZnodeState(NamedTuple):
-    """The part of a Stat that shows whether a znode was recreated, or has new data, a new ACL or a new child.
-    Deleting a child does not change it."""
+    """The part of a Stat that shows whether a znode was recreated, or has new data or a new ACL."""
 
     czxid: int
     version: int
     aversion: int
-    size: int
     is_ephemeral: bool
-    child_creations: int
 
 
 Listing = Mapping[str, ZnodeState]
@@ -35,11 +32,7 @@ Listing = Mapping[str, ZnodeState]
 
 
 def state_of(stat: Stat) -> ZnodeState:
-    is_ephemeral = kind_of(stat).ephemeral
-    child_creations = (stat.cversion + stat.num_children) // 2  # cversion counts creations and deletions
-    return ZnodeState(
-        stat.czxid, stat.version, stat.aversion, stat.data_length, is_ephemeral, child_creations
-    )
+    return ZnodeState(stat.czxid, stat.version, stat.aversion, kind_of(stat).ephemeral)
 
 
 async def newest_zxid(zk: Client) -> int:
@@ -72,16 +65,18 @@ async def list_subtrees(
     *,
     limit: float = math.inf,
 ) -> Listing:
-    """List those of the `roots` that exist, and their descendants. The listing ends early once it has more
-    than `limit` znodes. A parent's state is read before its children are listed."""
+    """List those of the `roots` that exist, and their descendants. The listing ends early once it has
+    `limit` znodes."""
     listing: dict[str, ZnodeState] = {}
     pending = deque(roots)
-    while pending and len(listing) <= limit:
+    while pending:
         paths = [pending.popleft() for _ in range(min(len(pending), PATHS_PER_STEP))]
         stats = await read_stats(zk, paths)
         listing.update((path, state_of(stat)) for path, stat in stats.items())
-        pending.extend(await _list_children(zk, stats, operation))
         advance(len(stats))
+        if len(listing) >= limit:
+            break
+        pending.extend(await _list_children(zk, stats, operation))
     return listing
 
 

@@ -71,14 +71,18 @@ def test_an_interrupted_move_names_the_complete_path(
         page.get_by_role("button", name="Stop").click()
     route.abort()
     expect(page.locator(".form-error")).to_contain_text(f"Do not delete {source}-moved: it has all the data")
-    finish_move(page, zk, source)
+    if deleted:
+        finish_move(page, zk, source)
+    else:
+        confirm(page)
+        expect(page.locator(".form-error")).to_contain_text("It was already moved or deleted")
 
 
 def test_a_move_keeps_all_originals_if_one_has_changed(page: Any, address: str, zk: Any, source: str) -> None:
     fail_at_a_difference(page, address, zk, source)
     error = page.locator(".form-error")
     expect(error).to_contain_text(f"{source}/a and {source}-moved/a have different data")
-    expect(error).to_contain_text(f"Nothing was deleted, so {source} has all the data")
+    expect(error).to_contain_text(f"Delete neither {source} nor {source}-moved")
     assert sorted(zk.children(source)) == ["a", "b"]
     zk.set(f"{source}-moved/a", b"refunded")
     finish_move(page, zk, source)
@@ -133,7 +137,7 @@ def test_a_move_that_another_user_has_finished_offers_no_rest(
         zk.create(f"{source}-moved")
     zk.delete_recursive(source)
     confirm(page)
-    expect(page.locator(".form-error")).to_contain_text("Another client has moved or deleted it")
+    expect(page.locator(".form-error")).to_contain_text("It was already moved or deleted")
     expect(page.locator(".form-error")).not_to_contain_text("Move the rest")
 
 

@@ -10,7 +10,7 @@ from typing import Final
 
 LOWERED_LIMITS: Final = {
     "coord.client.contender_creation.REMEMBERED_PATHS_MAX": 5,
-    "coord.console.clients.LOGINS_MAX": 5,
+    "coord.console.logins.LOGINS_MAX": 5,
     "coord.console.members.SAMPLES_KEPT": 5,
     "coord.recipes.once.once.JOBS_MAX": 5,
     "coord.recipes.queues.workers.FAILING_ITEMS_MAX": 5,

@@ -315,6 +315,27 @@ async def test_a_deletion_keeps_a_znode_that_was_recreated_after_its_listing(
     assert await zk.exists("/a/b/c") is not None
 
 
+async def test_a_znode_that_is_recreated_during_an_earlier_batch_is_kept(zk: coord.Client) -> None:
+    async def recreate_after_first_batch() -> None:
+        with zk.watch() as watch:
+            await zk.exists("/a/999", watch=watch)
+            await watch.wait()
+        transaction = zk.transaction()
+        transaction.delete("/a/000")
+        transaction.create("/a/000", b"new")
+        await transaction.commit()
+
+    async with zk.transaction() as transaction:
+        transaction.create("/a")
+        for number in range(1000):
+            transaction.create(f"/a/{number:03}")
+    listing = await list_subtrees(zk, ["/a"], "delete")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(recreate_after_first_batch)
+        with pytest.raises(ApiError, match="another client has changed /a/000"):
+            await Deletion(zk, listing).run(Progress())
+
+
 async def test_a_deletion_tolerates_new_data_and_missing_znodes(zk: coord.Client) -> None:
     await fill(zk)
     listing = await list_subtrees(zk, ["/a"], "delete")
@@ -340,8 +361,8 @@ async def test_the_requests_per_znode_are_bounded(
     assert await transfer(page, **MOVE) == {"end": []}
     moved = await received()
     assert await work(page, "DELETE", "api/znode", json={"path": "/x", "zxid": 2**62}) == {"end": []}
-    assert await received() - moved < 1.1 * count
-    assert moved - start < 3.5 * count
+    assert await received() - moved < 2.1 * count
+    assert moved - start < 4.5 * count
 
 
 @pytest.mark.parametrize("lacks_child", [True, False])

@@ -53,22 +53,17 @@ export function openCopy({ path, stat }, isMove) {
             if (isMove) await runLongWrite("DELETE", "originals", body, onProgress, signal);
         } catch (error) {
             attempt.error = error;
-            const wasFinished = target === movedTo && isSourceGone(error);
-            if (!wasFinished) throw error; // Stop can come too late
+            throw error;
         }
         if (isMove) moveDrafts(path, target);
         notice([`${isMove ? "Moved" : "Copied"} to ${target}`, ...notes].join("; "));
         return () => goTo("tree", target);
     }
 
-    function isSourceGone(error) {
-        return error?.kind === "no_node" && error.details.path === path;
-    }
-
     function onFailure(progress, isFinal) {
         const { target, resumes, isCopied, error } = attempt;
-        if (isSourceGone(error))
-            return `Another client has moved or deleted it. If ${target} exists, keep it: it may have the only copy.`;
+        if (error?.kind === "no_node" && error.details.path === path)
+            return `It was already moved or deleted. If ${target} exists, keep it: it may have the only copy.`;
         if (error?.kind === "target_exists") return offerExistingTarget(target);
         if (error?.kind === "temporary_acl") return describeSource(target, false); // the error says how to finish
         if (isFinal && !resumes && !isCopied && !hasWritten(progress)) return null;
@@ -76,11 +71,11 @@ export function openCopy({ path, stat }, isMove) {
         if (isAccepted) offerToResume(target);
         // A change of the login closes the dialog, and its page has its own advice.
         const finish = dialog.open && `To finish, click “${unfinished === target ? resumeText : verb}”.`;
-        const isDeleting = isCopied && (!isFinal || (progress.doing === DELETING && progress.done > 0));
+        const isDeleting = isCopied && (!isFinal || progress.doing === DELETING);
         if (!isDeleting) {
             const mayKeepEntries = !isCopied && (!isFinal || hasWritten(progress));
             const entries = mayKeepEntries && describeTemporaryAcls(progress);
-            const source = describeSource(target, isAccepted && !resumes);
+            const source = describeSource(target, isAccepted && !resumes && !isCopied);
             return [describeCount(progress, "importing", "copied"), source, finish, entries];
         }
         movedTo = target;
@@ -91,9 +86,9 @@ export function openCopy({ path, stat }, isMove) {
         ];
     }
 
-    /** Says where the data is, if the latest attempt has deleted nothing. Only a new target rules out an earlier move. */
-    function describeSource(target, isTargetNew) {
-        if (isTargetNew && movedTo === null)
+    /** Says where the data is, if the latest attempt has deleted nothing. Only a new, unfinished copy rules out a move. */
+    function describeSource(target, isFirstCopy) {
+        if (isFirstCopy && movedTo === null)
             return `Nothing was deleted, so ${path} has all the data. The copy at ${target} may be incomplete.`;
         return (
             "This attempt has deleted nothing. " +

@@ -19,6 +19,7 @@ from coord.testing import embedded_server
 from coord.wire.records import Op
 from recipes import LockLost, Once, Run, RunRecord, Timetable
 from tests.support.proxy import Proxy, open_proxy
+from tests.support.recording import Recorder
 from tests.support.servers import Implementation, chosen_implementation
 from tests.support.waiting import until
 from tests.unit.recipes.faults import cancel_everywhere
@@ -803,3 +804,21 @@ async def test_the_data_of_the_path_are_the_users(zk: Client) -> None:
 def test_a_record_that_has_no_end() -> None:
     assert RunRecord(1, 60).seconds is None
     assert RunRecord(1, 60).due == datetime(1970, 1, 1, 0, 1, tzinfo=UTC)
+
+
+async def test_a_command_rereads_only_the_job_that_it_has_changed(hosts: str) -> None:
+    seen = Recorder()
+    log = Log()
+    async with coord.connect(hosts, timeout=30, observer=seen) as zk, coord.connect(hosts) as operator:
+        table = Timetable(zk, PATH)
+        for number in range(40):
+            table.add(f"job{number}", log.work("me"), **BY_HAND)
+        async with working(table):
+            await trio.sleep(1)
+            seen.events.clear()
+            await Timetable(operator, PATH).pause("job7")
+            await Timetable(operator, PATH).start("job8")
+            await trio.sleep(1)
+    read = {event[2] for event in seen.of("request_ended") if event[1] == "get"}
+    assert {path.split("/")[2] for path in read} == {".orders", "job7", "job8"}
+    assert len(log.done) == 1

@@ -272,7 +272,7 @@ async def tree(zk: Client, out: Output, path: str, *, depth: int | None = None) 
     nodes: dict[str, TreeNode] = {}
     walk = Walk(zk, path, "tree")
     with out.progress("reading") as advance:
-        while paths := await walk.next():
+        while paths := await walk.next_many():
             for znode_path, stat in zip(paths, await for_each(paths, zk.exists), strict=True):
                 if isinstance(stat, CoordError):
                     raise type(stat)(path=znode_path, operation="tree")

@@ -16,13 +16,13 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import trio
 from starlette.requests import Request
 from starlette.responses import Response
 
-from coord import ACL, Client, CoordError, NoAuth, NodeExists, NoNode, NotEmpty, Stat
+from coord import ACL, Client, NoAuth, NodeExists, NoNode, NotEmpty, Stat
 from coord.console.arguments import get_bool, get_str, get_zxid, invalid_argument
 from coord.console.deletions import Copy, Deletion, missing_permission
 from coord.console.endpoints import Console, Endpoint
@@ -33,16 +33,22 @@ from coord.console.subtrees import check_file
 from coord.console.writes import Fields, check_not_recreated
 from coord.tools.subtrees.commands import check_deletable
 from coord.tools.subtrees.export_format import Writer
-from coord.tools.subtrees.exporter import READ_BATCH_BYTES, Exporter, is_hidden, kind_of
+from coord.tools.subtrees.exporter import Exporter, is_hidden, kind_of
 from coord.tools.subtrees.importer import ImportFile, OnConflict, import_subtree, rebased
 from coord.tools.subtrees.temporary_acls import TEMPORARY_USER, is_temporary
-from coord.tools.subtrees.walk import Walk, batches, for_each, read_data
+from coord.tools.subtrees.walk import (
+    PATHS_PER_STEP,
+    Walk,
+    batches,
+    batches_to_read,
+    for_each,
+    read_batch,
+    without_missing,
+)
 from coord.wire.paths import parent_of
 
 MOVED_MAX: Final = 200_000
 """The maximum number of znodes in one move, because their versions are kept in memory."""
-
-T = TypeVar("T")
 
 
 class Metadata(NamedTuple):
@@ -239,13 +245,13 @@ async def _compare(
     """
     comparison = Comparison({}, {})
     with progress.progress("comparing", len(paths)) as advance:
-        for batch in batches(paths, size=len):
+        for batch in batches(paths, size=len, count=PATHS_PER_STEP):
             targets = {path: rebased(path, root, target) for path in batch}
             found = await _read_metadata(zk, [*batch, *targets.values()], with_temporary=is_finished)
             existing = [path for path in batch if path in found]
             pairs = [(found[path], found[targets[path]]) for path in existing if targets[path] in found]
             comparison.originals.update((path, state_of(found[path].stat)) for path in existing)
-            for group in batches(pairs, size=_data_size, max_bytes=READ_BATCH_BYTES):
+            for group in batches_to_read(pairs, _data_size):
                 comparison.copies.update(await _compare_pairs(zk, group))
             advance(len(batch))
     return comparison
@@ -258,7 +264,7 @@ def _data_size(pair: tuple[Metadata, Metadata]) -> int:
 async def _compare_pairs(zk: Client, pairs: Sequence[tuple[Metadata, Metadata]]) -> Mapping[str, Copy]:
     """Return the copies of the pairs that still exist, by the paths of their originals."""
     paths = [znode.path for pair in pairs for znode in pair]
-    nodes = _without_missing(paths, await read_data(zk, paths))
+    nodes = without_missing(paths, await read_batch(zk, paths), "copy")
     copies: dict[str, Copy] = {}
     for original, copied in pairs:
         if original.path in nodes and copied.path in nodes:
@@ -289,18 +295,7 @@ def _check_equal(original: Metadata, copied: Metadata, *, has_equal_data: bool) 
 async def _read_metadata(zk: Client, paths: Sequence[str], *, with_temporary: bool) -> dict[str, Metadata]:
     """Return the ACL and the Stat of each of the znodes that exists."""
     found: dict[str, Metadata] = {}
-    for path, (acl, stat) in _without_missing(paths, await for_each(paths, zk.get_acl)).items():
+    for path, (acl, stat) in without_missing(paths, await for_each(paths, zk.get_acl), "copy").items():
         entries = frozenset(entry for entry in acl if with_temporary or not is_temporary(entry))
         found[path] = Metadata(path, entries, stat)
-    return found
-
-
-def _without_missing(paths: Sequence[str], results: Sequence[T | CoordError]) -> dict[str, T]:
-    """Return the results by path. Raises the first error other than `NoNode`."""
-    found: dict[str, T] = {}
-    for path, result in zip(paths, results, strict=True):
-        if not isinstance(result, CoordError):
-            found[path] = result
-        elif not isinstance(result, NoNode):
-            raise type(result)(path=path, operation="copy")
     return found

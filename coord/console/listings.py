@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import math
+import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -10,12 +10,19 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from coord import Client, CoordError, GetChildren, NoAuth, NoNode, Stat
-from coord.client.compound_operations import READS_IN_FLIGHT, read_many, stat_many
+from coord.client.compound_operations import (
+    LISTS_PER_REQUEST,
+    NAMES_PER_REQUEST,
+    READS_IN_FLIGHT,
+    read_many,
+    stat_many,
+)
 from coord.client.protocol.requests import check_listed_paths
 from coord.tools.subtrees.exporter import kind_of
-from coord.tools.subtrees.walk import LISTS_PER_REQUEST, NAMES_PER_REQUEST, PATHS_PER_STEP, batches, for_each
+from coord.tools.subtrees.walk import batches, for_each
 
 PATHS_SHOWN: Final = 8
+STATS_PER_STEP: Final = 4000
 
 
 class ZnodeState(NamedTuple):
@@ -63,14 +70,14 @@ async def list_subtrees(
     operation: str,
     advance: Callable[[int], object] = lambda count: None,
     *,
-    limit: float = math.inf,
+    limit: int = sys.maxsize,
 ) -> Listing:
     """List those of the `roots` that exist, and their descendants. The listing ends early once it has
     `limit` znodes."""
     listing: dict[str, ZnodeState] = {}
     pending = deque(roots)
     while pending:
-        paths = [pending.popleft() for _ in range(min(len(pending), PATHS_PER_STEP))]
+        paths = [pending.popleft() for _ in range(min(len(pending), STATS_PER_STEP, limit))]
         stats = await read_stats(zk, paths)
         listing.update((path, state_of(stat)) for path, stat in stats.items())
         advance(len(stats))
@@ -85,9 +92,9 @@ async def _list_children(zk: Client, stats: Mapping[str, Stat], operation: str) 
     counts = {path: stat.num_children for path, stat in stats.items() if stat.num_children}
     children: list[str] = []
     for parents in batches(
-        counts, size=counts.__getitem__, count=LISTS_PER_REQUEST, max_bytes=NAMES_PER_REQUEST
+        counts, size=counts.__getitem__, count=STATS_PER_STEP, max_bytes=NAMES_PER_REQUEST
     ):
-        results = await read_many(zk, [GetChildren(path) for path in parents], batch=len(parents))
+        results = await read_many(zk, [GetChildren(path) for path in parents], batch=LISTS_PER_REQUEST)
         for parent, names in zip(parents, results, strict=True):
             if isinstance(names, list):
                 children += (f"{parent.rstrip('/')}/{name}" for name in sorted(names))

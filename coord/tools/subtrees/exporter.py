@@ -8,23 +8,18 @@ containers or have a TTL.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from functools import partial
-from typing import Any, Final, NamedTuple
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final, NamedTuple
 
-from coord import ACL, Client, CoordError, NoNode, Stat
+from coord import ACL, Client, Stat
 from coord.limits import TTL_MS_MAX
 from coord.tools.subtrees.export_format import Writer, Znode
 from coord.tools.subtrees.sequence_counters import mark_sequential
-from coord.tools.subtrees.walk import DATA_PER_REQUEST, Walk, for_each, read_data
+from coord.tools.subtrees.walk import Walk, batches_to_read, for_each, read_batch, without_missing
 from coord.wire.records import CONTAINER_OWNER, TTL_OWNER
 
 SYSTEM: Final = "/zookeeper"
-READ_BATCH_BYTES: Final = 4 * 1024 * 1024
-"""The target for how much data is read in one batch, and so kept in memory. A batch exceeds it if its znodes
-are much larger than those of the previous batch."""
 CHUNK_BYTES: Final = 64 * 1024
-READ_BATCH_PATHS_MAX: Final = 8 * DATA_PER_REQUEST
 HIDDEN_HASH: Final = "x"
 """What servers send in place of a password hash to clients that may not change the ACL (ZOOKEEPER-1392)."""
 
@@ -59,7 +54,6 @@ class Exporter:
         self.last_skipped_ephemeral: str | None = None
         self.hidden_acls = 0
         """The number of ACLs with password hashes that the server hides from this client."""
-        self._batch_size = DATA_PER_REQUEST
 
     async def run(
         self, path: str, write: Callable[[bytes], Awaitable[object]], advance: Callable[[int], object]
@@ -68,10 +62,12 @@ class Exporter:
         Raises `NoNode` and `NoAuth`."""
         chunk = self.writer.header()
         walk = Walk(self._zk, path, "export")
-        while paths := await walk.next():
+        while paths := await walk.next_many():
             exported = [znode_path for znode_path in paths if self._is_exported(znode_path, path)]
-            for batch in self._batches(exported):
-                znodes = await mark_sequential(self._zk, await self._read(batch), path)
+            acls = without_missing(exported, await for_each(exported, self._zk.get_acl), "export")
+            sizes = {znode_path: stat.data_length for znode_path, (_, stat) in acls.items()}
+            for batch in batches_to_read(sizes, sizes.__getitem__):
+                znodes = await mark_sequential(self._zk, await self._read(acls, batch), path)
                 for znode in znodes:
                     chunk += self.writer.znode(znode)
                     if len(chunk) > CHUNK_BYTES:
@@ -84,33 +80,12 @@ class Exporter:
         chroot = self._zk.chroot
         return not _is_system(chroot + path) or _is_system(chroot + root)
 
-    def _batches(self, paths: Sequence[str]) -> Iterator[Sequence[str]]:
-        """Split the paths into batches. `_read` adjusts the batch size while this generator runs."""
-        start = 0
-        while start < len(paths):
-            batch = paths[start : start + self._batch_size]
-            yield batch
-            start += len(batch)
-
-    async def _read(self, paths: Sequence[str]) -> list[Znode]:
-        """Read the znodes' data and ACLs, omit deleted and skipped znodes, and adapt the next batch size."""
-        reads = (partial(read_data, self._zk, paths), partial(for_each, paths, self._zk.get_acl))
-        results: list[Any] = await for_each(reads, _call)
-        for result in results:
-            if isinstance(result, CoordError):
-                raise result
-        znodes: list[Znode] = []
-        for path, data, acl in zip(paths, *results, strict=True):
-            failed = next((result for result in (data, acl) if isinstance(result, CoordError)), None)
-            if isinstance(failed, NoNode):
-                continue
-            if failed is not None:
-                raise type(failed)(path=path, operation="export")
-            znodes += self._znode(path, data, acl[0])
-        largest = max((len(znode.data) for znode in znodes), default=0)
-        fitting = READ_BATCH_BYTES // max(1, largest)
-        self._batch_size = max(DATA_PER_REQUEST, min(fitting, 2 * self._batch_size, READ_BATCH_PATHS_MAX))
-        return znodes
+    async def _read(
+        self, acls: Mapping[str, tuple[Sequence[ACL], Stat]], paths: Sequence[str]
+    ) -> list[Znode]:
+        """Read the znodes' data, and omit deleted and skipped znodes."""
+        nodes = without_missing(paths, await read_batch(self._zk, paths), "export")
+        return [znode for path, node in nodes.items() for znode in self._znode(path, node, acls[path][0])]
 
     def _znode(self, path: str, node: tuple[bytes, Stat], acl: Sequence[ACL]) -> list[Znode]:
         """Return a list with the znode's record, or [] for a skipped ephemeral znode."""
@@ -122,10 +97,6 @@ class Exporter:
             return []
         self.hidden_acls += any(map(is_hidden, acl))
         return [Znode(path, data, tuple(acl), ttl_ms, container, ephemeral)]
-
-
-async def _call(read: Callable[[], Awaitable[Any]]) -> Any:
-    return await read()
 
 
 def _is_system(server_path: str) -> bool:

@@ -10,10 +10,9 @@ from collections import deque
 from collections.abc import Iterable
 
 from coord import Client, CoordError, GetChildren, NoAuth
-from coord.client.compound_operations import read_many
+from coord.client.compound_operations import next_list_count, read_many
 from coord.client.protocol.requests import check_listed_paths
 from coord.tools.formats import sort_names
-from coord.tools.subtrees.walk import next_list_count
 
 WIDE_CHILDREN, COUNT_REQUESTS_MAX = 5000, 20
 """A znode with many children is usually a queue, whose children have no children. One getAllChildrenNumber

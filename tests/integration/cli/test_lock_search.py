@@ -17,6 +17,7 @@ from coord.wire.records import in_hex
 from recipes import CURATOR, KAZOO, Election, Layout, Lock, Once, Semaphore
 from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.test_views import hold, in_line, seen, several, want
+from tests.support.subtrees import create_all
 
 GUID = "f" * 32
 
@@ -30,12 +31,6 @@ async def listing(zk: Client, path: str) -> dict[str, Any]:
 
 async def paths_below(zk: Client, path: str) -> list[str]:
     return [lock["path"] for lock in (await listing(zk, path))["below"]]
-
-
-async def create_all(zk: Client, paths: list[str]) -> None:
-    async with zk.transaction() as transaction:
-        for path in paths:
-            transaction.create(path)
 
 
 @pytest.mark.slow

@@ -52,12 +52,12 @@ from recipes import (
 )
 from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.status_lines import line_with, only_line, overview, report
-from tests.integration.cli.test_lock_search import create_all
 from tests.integration.cli.test_views import hold, in_line, want
 from tests.support import recording
 from tests.support.proxy import open_proxy
 from tests.support.servers import Implementation, ServerProcess
 from tests.support.stored_jobs import RUNNING_RUN, job_state
+from tests.support.subtrees import create_all
 from tests.support.waiting import until
 from tests.unit.recipes.kafka.kafka_cluster import broker, controlled, until_led
 

@@ -1,0 +1,143 @@
+"""`Client.delete_recursive`: deletes a subtree depth first, in the order in which the server lists it.
+
+Every znode is listed before it is deleted, so one that may not be read is never deleted. Siblings are listed
+in batches, and adjacent leaves are deleted in one transaction. If that fails, they are deleted one by one,
+which finds the znode that has the error or a new child.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import groupby
+from typing import Final, NamedTuple
+
+from coord.client.compound_operations import LISTS_PER_REQUEST, next_list_count, read_many
+from coord.client.observer import expecting
+from coord.client.operations import GetChildren, Operations
+from coord.client.protocol.requests import check_listed_paths
+from coord.errors import NoNode, NotEmpty, RequestFailed, RequestTooLarge
+from coord.internal.backoff import count_conflict
+from coord.wire.paths import join
+
+ATOMIC_ATTEMPTS: Final = 3
+REQUEST_BYTES_MAX: Final = 64 * 1024
+"""The size limit for a request that lists or deletes several znodes. It is far below the servers' limit."""
+OVERHEAD_BYTES: Final = 17  # the size of a delete in a transaction, without its path
+FIRST_LIST_COUNT: Final = 16
+
+
+class _Child(NamedTuple):
+    path: str
+    names: list[str] | None
+    """The znode's own children, or None if it must be listed again."""
+
+
+async def delete_subtree(zk: Operations, path: str, names: list[str] | None = None) -> None:
+    """Delete the znode and its descendants. `names` are its children, if they have been listed."""
+    if names is None:
+        names = await zk.children(path)
+    while True:
+        children = _Children(zk, path, names)
+        while child := await children.next():
+            with suppress(NoNode):
+                await delete_subtree(zk, *child)
+        try:
+            await zk.delete(path)
+            return
+        except NotEmpty:
+            count_conflict(path)
+        deleted = set(names)
+        names = await zk.children(path)
+        were_recreated = bool(names) and deleted.issuperset(names)
+        if were_recreated and await _delete_atomically(zk, path):
+            return
+
+
+class _Children:
+    """Deletes those children of one znode that need no request of their own, and returns the others."""
+
+    def __init__(self, zk: Operations, path: str, names: Sequence[str]) -> None:
+        self._zk = zk
+        self._parent = path
+        self._unlisted = deque(names)
+        self._listed: deque[list[_Child]] = deque()  # runs of leaves, and runs of other znodes
+        self._singles: deque[_Child] = deque()
+        self._list_count = FIRST_LIST_COUNT
+
+    async def next(self) -> _Child | None:
+        """Return the next child that the caller must delete. All earlier ones are gone."""
+        while not self._singles:
+            if self._listed:
+                run = self._listed.popleft()
+                if not await self._delete_together(run):
+                    self._singles += run
+            elif self._unlisted:
+                await self._list(self._take_batch())
+            else:
+                return None
+        return self._singles.popleft()
+
+    def _take_batch(self) -> list[str]:
+        paths: list[str] = []
+        size = 0
+        while self._unlisted and len(paths) < self._list_count and size < REQUEST_BYTES_MAX:
+            paths.append(join(self._parent, self._unlisted.popleft()))
+            size += _size_of(self._zk, paths[-1])
+        return paths
+
+    async def _list(self, paths: Sequence[str]) -> None:
+        check_listed_paths(self._zk._chroot.path, paths, "delete_recursive")
+        results = await read_many(self._zk, [GetChildren(path) for path in paths], batch=LISTS_PER_REQUEST)
+        children = [
+            _Child(path, result if isinstance(result, list) else None)
+            for path, result in zip(paths, results, strict=True)
+            if not isinstance(result, NoNode)
+        ]
+        self._listed += (list(run) for _, run in groupby(children, _is_leaf))
+        longest = max((len(child.names or ()) for child in children), default=0)
+        self._list_count = next_list_count(self._list_count, longest)
+
+    async def _delete_together(self, run: Sequence[_Child]) -> bool:
+        if len(run) == 1 or not _is_leaf(run[0]):
+            return False
+        try:
+            with expecting(self._zk, NoNode, NotEmpty):
+                await _delete_all(self._zk, [child.path for child in run])
+        except (RequestFailed, RequestTooLarge):
+            return False
+        return True
+
+
+def _is_leaf(child: _Child) -> bool:
+    return child.names == []
+
+
+async def _delete_atomically(zk: Operations, path: str) -> bool:
+    """Delete a small subtree in one transaction, and return False if it is large or keeps changing. This is
+    needed if other clients recreate each znode as soon as it is deleted, as queue consumers do."""
+    for _ in range(ATOMIC_ATTEMPTS):
+        paths = [path]
+        size = 0
+        with suppress(NoNode, NotEmpty):
+            for parent in paths:
+                below = [join(parent, name) for name in await zk.children(parent)]
+                size += sum(_size_of(zk, child) for child in below)
+                if size > REQUEST_BYTES_MAX:
+                    return False
+                paths += below
+            await _delete_all(zk, paths[::-1])
+            return True
+    return False
+
+
+async def _delete_all(zk: Operations, paths: Sequence[str]) -> None:
+    transaction = zk.transaction()
+    for path in paths:
+        transaction.delete(path)
+    await transaction.commit()
+
+
+def _size_of(zk: Operations, path: str) -> int:
+    return len(zk._chroot.to_server_path(path).encode()) + OVERHEAD_BYTES

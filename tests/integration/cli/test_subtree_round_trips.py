@@ -1,0 +1,64 @@
+"""The commands and the console need few round trips for many small subtrees."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from coord import OPEN_ACL
+from coord.cli.subtree_commands import tree
+from coord.console.deletions import delete
+from coord.console.search import search
+from coord.console.streaming import Progress
+from coord.tools.subtrees.commands import delete_all, list_all, set_all_acls
+from coord.tools.subtrees.export_format import Writer
+from coord.tools.subtrees.exporter import Exporter
+from tests.integration.cli.recorder import Recorder
+from tests.support.latency import distant_clients
+from tests.support.subtrees import create_all
+
+ROUND_TRIP = 0.1
+SHAPES = {
+    "chains": ("", "/partitions", "/partitions/0", "/partitions/0/state"),
+    "sequential leaves": ("", "/0000000000", "/0000000001", "/0000000002"),
+}
+
+
+async def discard(output):
+    pass
+
+
+async def export(zk):
+    await Exporter(zk, Writer("cbor", "/a"), with_ephemerals=False).run("/a", discard, lambda count: None)
+
+
+COMMANDS = {
+    "ls -R": lambda zk: list_all(zk, Recorder(), "/a"),
+    "tree": lambda zk: tree(zk, Recorder(), "/a"),
+    "export": export,
+    "deleteall": lambda zk: delete_all(zk, Recorder(), "/a"),
+    "setAcl -R": lambda zk: set_all_acls(zk, Recorder(), "/a", list(OPEN_ACL)),
+    "console search": lambda zk: search(zk, {"below": "/a", "text": "absent"}, discard),
+    "console delete": lambda zk: delete(zk, {"path": "/a", "zxid": 2**62}, Progress()),
+}
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize(("subtrees", "limit"), [(250, 20), pytest.param(5000, 100, marks=pytest.mark.slow)])
+async def test_the_round_trips_of_a_command(autojump_clock, subtrees, limit, shape, command):
+    async with distant_clients(1, ROUND_TRIP) as (zk,):
+        await create_all(zk, ["/a", *(f"/a/{n}{end}" for n in range(subtrees) for end in SHAPES[shape])])
+        began = trio.current_time()
+        await COMMANDS[command](zk)
+        assert (trio.current_time() - began) / ROUND_TRIP <= limit
+
+
+async def test_an_export_reads_large_znodes_after_small_ones_in_small_batches(autojump_clock):
+    batches = []
+    async with distant_clients(1, ROUND_TRIP) as (zk,):
+        await create_all(zk, ["/a", *(f"/a/{number:03}" for number in range(500))])
+        for number in range(40):
+            await zk.create(f"/a/large{number}", bytes(500_000))
+        await Exporter(zk, Writer("cbor", "/a"), with_ephemerals=False).run("/a", discard, batches.append)
+    assert batches == [516, 15, 10]

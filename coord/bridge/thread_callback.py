@@ -28,6 +28,7 @@ from coord.bridge.callback import AwaitedCallback, grant_of_item
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.django_state import close_redis_connections
 from coord.bridge.grace_period import GracePeriod, Seen
+from coord.bridge.latches import wake_thread
 from coord.bridge.portal import Portal
 from coord.bridge.proxy import Proxy
 from coord.bridge.thread_deadlines import Cancelled
@@ -173,6 +174,7 @@ class ThreadCallback(AwaitedCallback):
             self._interrupted = True
             thread = ctypes.c_ulong(self._thread.ident or 0)
             ctypes.pythonapi.PyThreadState_SetAsyncExc(thread, ctypes.py_object(as_interruption(kind)))
+            wake_thread(thread.value)
 
     def ends_piece(self) -> bool:
         """Decide whether `ensure` reports the request to stop, which has been made. Once it has, it always

@@ -212,6 +212,7 @@ def test_a_thread_is_woken_if_the_trio_thread_has_received_its_answer(
     world: World, in_thread: InThread, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("coord.bridge.thread_side.SIGNAL_POLL_SECONDS", 3600)
+    monkeypatch.setattr("coord.bridge.latches.SIGNAL_POLL_SECONDS", 3600)
     with Portal() as portal, as_default(portal), blocking.connect(world.hosts) as zk:
         zk.get("/")
         portal.call(trio.testing.wait_all_tasks_blocked)

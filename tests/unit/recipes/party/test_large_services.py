@@ -5,12 +5,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 
 import pytest
 
 from coord import Client
 from coord.recipes.party.discovery import encode_instance
-from recipes import ServiceInstance, ServiceProvider
+from recipes import Discovery, ServiceInstance, ServiceProvider
+from tests.support.waiting import time_limit
 
 PATH = "/services"
 SMALL = 10
@@ -59,6 +61,22 @@ async def test_a_pick_does_not_pass_over_the_instances(zk: Client, has_failure: 
             with recorded_calls() as calls:
                 for _ in range(10):
                     provider.pick()
+        return len(calls)
+
+    assert await cost(LARGE) <= 2 * await cost(SMALL)
+
+
+async def test_an_update_does_not_rebuild_the_other_instances(zk: Client) -> None:
+    async def cost(count: int) -> int:
+        updated = replace(await register(zk, count), payload="busy")
+        with time_limit("the update arrives"):
+            async with Discovery(zk, PATH).watch(updated.name) as changes:
+                await changes.receive()
+                await zk.set(path_of(updated), encode_instance(updated))
+                with recorded_calls() as calls:
+                    instances = await changes.receive()
+        assert updated in instances
+        assert len(instances) == count
         return len(calls)
 
     assert await cost(LARGE) <= 2 * await cost(SMALL)

@@ -11,7 +11,7 @@ from benchmarks.harness.output import Figure, print_table
 from benchmarks.harness.servers import Implementation, scale_servers
 from benchmarks.harness.wire import Connection, ServerError, create, get_data
 from benchmarks.scale import __main__ as scale
-from benchmarks.scale import sizes
+from benchmarks.scale import features, sizes
 from benchmarks.scale.znodes import Latency, p99, worst
 from tests.support.extent import nightly_only
 
@@ -47,6 +47,17 @@ def test_each_part_has_its_figures(part: str, capsys: pytest.CaptureFixture[str]
         found = [line for line in lines if line.startswith(name)]
         assert found, captured.out
         assert all(re.search(r"\d$", line) for line in found), captured.out
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_each_feature_is_timed_at_both_sizes(capsys: pytest.CaptureFixture[str]) -> None:
+    assert features.main(["--percent", "1"]) == 0
+    _, _, *lines = [line for line in capsys.readouterr().out.splitlines() if line.startswith("|")]
+    rows = [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
+    assert {row[1] for row in rows} == {f"{size // 100} {noun}" for _, size, noun in features.PARTS}
+    assert all(row[3] and row[4] for row in rows)
+    assert [row[0] for row in rows if row[5] and row[6]] == ["`delete_recursive`", "`Party.join` and leaving"]
 
 
 @pytest.mark.nightly

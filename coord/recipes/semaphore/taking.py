@@ -9,7 +9,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 from uuid import UUID, uuid4
 
@@ -17,6 +19,7 @@ import trio
 
 from coord import ACL, BadVersion, Client, CoordError, NoNode, Watch
 from coord.client.deletion_watch import DeletionWatch
+from coord.client.observer import expecting
 from coord.internal.backoff import count_conflict
 from coord.internal.retry import Retry
 from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
@@ -94,9 +97,20 @@ class PermitTaker:
                         queue_znode = waiting
             return None
         finally:
-            if must_withdraw:  # delete, in the background, any permits that we may have created
-                for guid in guids:
-                    self._zk.janitor.delete_matching(self._paths.permits, self._layout.guid(guid))
+            if must_withdraw:
+                self._zk.janitor.defer(self._paths.permits, partial(self._withdraw, guids))
+
+    async def _withdraw(self, guids: list[UUID]) -> None:
+        """Delete any permits that we may have created. One listing finds them all."""
+        while paths := await self._find_permits(guids):
+            with suppress(NoNode), expecting(self._zk, NoNode):  # another client has deleted one of them
+                async with self._zk.transaction() as transaction:
+                    for path in paths:
+                        transaction.delete(path)
+                return
+
+    async def _find_permits(self, guids: list[UUID]) -> list[str]:
+        return await find_created(self._zk, self._paths.permits, [*map(self._layout.guid, guids)])
 
     async def _wait_for_permits(self, queue_znode: OwnZnode, watch: Watch) -> Limit | None:
         """At the head of the queue, wait until enough permits are free. Returns the limit, or None if
@@ -159,7 +173,7 @@ class PermitTaker:
                 await self._recover_parent(parent, error)
                 return []
         if paths is None:  # the reply to this attempt or to an earlier one was lost
-            paths = await find_created(self._zk, self._paths.permits, [*map(self._layout.guid, guids)])
+            paths = await self._find_permits(guids)
         if len(paths) != len(guids):
             return []
         if paths[0] in (stats := transaction.stats):

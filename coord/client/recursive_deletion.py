@@ -13,19 +13,24 @@ from contextlib import suppress
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from coord.client.compound_operations import LISTS_PER_REQUEST, next_list_count, read_many
+from coord.client.compound_operations import (
+    LISTS_PER_REQUEST,
+    SMALL_REQUEST_BYTES,
+    next_list_count,
+    read_many,
+    size_in_batch,
+)
 from coord.client.observer import expecting
 from coord.client.operations import GetChildren, Operations
 from coord.client.protocol.requests import check_listed_paths
-from coord.errors import NoNode, NotEmpty, RequestFailed, RequestTooLarge
+from coord.errors import NoNode, NotEmpty, RequestFailed
 from coord.internal.backoff import count_conflict
 from coord.wire.paths import join
 
 ATOMIC_ATTEMPTS: Final = 3
-REQUEST_BYTES_MAX: Final = 64 * 1024
-"""The size limit for a request that lists or deletes several znodes. It is far below the servers' limit."""
-OVERHEAD_BYTES: Final = 17  # the size of a delete in a transaction, without its path
-FIRST_LIST_COUNT: Final = 16
+ATOMIC_BYTES_MAX: Final = 64 * 1024
+"""The size limit for a transaction that deletes a whole subtree."""
+FIRST_LIST_COUNT: Final = 4
 
 
 class _Child(NamedTuple):
@@ -82,9 +87,9 @@ class _Children:
     def _take_batch(self) -> list[str]:
         paths: list[str] = []
         size = 0
-        while self._unlisted and len(paths) < self._list_count and size < REQUEST_BYTES_MAX:
+        while self._unlisted and len(paths) < self._list_count and size < SMALL_REQUEST_BYTES:
             paths.append(join(self._parent, self._unlisted.popleft()))
-            size += _size_of(self._zk, paths[-1])
+            size += size_in_batch(self._zk, paths[-1])
         return paths
 
     async def _list(self, paths: Sequence[str]) -> None:
@@ -105,7 +110,7 @@ class _Children:
         try:
             with expecting(self._zk, NoNode, NotEmpty):
                 await _delete_all(self._zk, [child.path for child in run])
-        except (RequestFailed, RequestTooLarge):
+        except RequestFailed:
             return False
         return True
 
@@ -123,8 +128,8 @@ async def _delete_atomically(zk: Operations, path: str) -> bool:
         with suppress(NoNode, NotEmpty):
             for parent in paths:
                 below = [join(parent, name) for name in await zk.children(parent)]
-                size += sum(_size_of(zk, child) for child in below)
-                if size > REQUEST_BYTES_MAX:
+                size += sum(size_in_batch(zk, child) for child in below)
+                if size > ATOMIC_BYTES_MAX:
                     return False
                 paths += below
             await _delete_all(zk, paths[::-1])
@@ -137,7 +142,3 @@ async def _delete_all(zk: Operations, paths: Sequence[str]) -> None:
     for path in paths:
         transaction.delete(path)
     await transaction.commit()
-
-
-def _size_of(zk: Operations, path: str) -> int:
-    return len(zk._chroot.to_server_path(path).encode()) + OVERHEAD_BYTES

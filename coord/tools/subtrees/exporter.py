@@ -23,6 +23,8 @@ CHUNK_BYTES: Final = 64 * 1024
 HIDDEN_HASH: Final = "x"
 """What servers send in place of a password hash to clients that may not change the ACL (ZOOKEEPER-1392)."""
 
+_Acls = Mapping[str, tuple[Sequence[ACL], Stat]]
+
 
 class ZnodeKind(NamedTuple):
     """The kind of a znode, as far as its Stat's ephemeralOwner shows it."""
@@ -64,7 +66,7 @@ class Exporter:
         walk = Walk(self._zk, path, "export")
         while paths := await walk.next_many():
             exported = [znode_path for znode_path in paths if self._is_exported(znode_path, path)]
-            acls = without_missing(exported, await for_each(exported, self._zk.get_acl), "export")
+            acls = await self._read_acls(exported)
             sizes = {znode_path: stat.data_length for znode_path, (_, stat) in acls.items()}
             for batch in batches_to_read(sizes, sizes.__getitem__):
                 znodes = await mark_sequential(self._zk, await self._read(acls, batch), path)
@@ -80,12 +82,21 @@ class Exporter:
         chroot = self._zk.chroot
         return not _is_system(chroot + path) or _is_system(chroot + root)
 
-    async def _read(
-        self, acls: Mapping[str, tuple[Sequence[ACL], Stat]], paths: Sequence[str]
-    ) -> list[Znode]:
-        """Read the znodes' data, and omit deleted and skipped znodes."""
+    async def _read_acls(self, paths: Sequence[str]) -> _Acls:
+        return without_missing(paths, await for_each(paths, self._zk.get_acl), "export")
+
+    async def _read(self, earlier_acls: _Acls, paths: Sequence[str]) -> list[Znode]:
+        """Read the znodes' data, and omit deleted and skipped znodes. An ACL that has changed is read again,
+        so that new data is never recorded with an ACL that did not protect it."""
         nodes = without_missing(paths, await read_batch(self._zk, paths), "export")
-        return [znode for path, node in nodes.items() for znode in self._znode(path, node, acls[path][0])]
+        acls = {
+            path: earlier_acls[path]
+            for path, (_, stat) in nodes.items()
+            if _acl_identity(stat) == _acl_identity(earlier_acls[path][1])
+        }
+        acls |= await self._read_acls([path for path in nodes if path not in acls])
+        existing = (path for path in nodes if path in acls)
+        return [znode for path in existing for znode in self._znode(path, nodes[path], acls[path][0])]
 
     def _znode(self, path: str, node: tuple[bytes, Stat], acl: Sequence[ACL]) -> list[Znode]:
         """Return a list with the znode's record, or [] for a skipped ephemeral znode."""
@@ -97,6 +108,10 @@ class Exporter:
             return []
         self.hidden_acls += any(map(is_hidden, acl))
         return [Znode(path, data, tuple(acl), ttl_ms, container, ephemeral)]
+
+
+def _acl_identity(stat: Stat) -> tuple[int, int]:
+    return stat.czxid, stat.aversion
 
 
 def _is_system(server_path: str) -> bool:

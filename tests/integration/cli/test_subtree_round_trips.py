@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 import trio
 
-from coord import OPEN_ACL
+from coord import ACL, OPEN_ACL, READ_ACL, Id, Perms
 from coord.cli.subtree_commands import tree
 from coord.console.deletions import delete
 from coord.console.search import search
@@ -62,3 +64,25 @@ async def test_an_export_reads_large_znodes_after_small_ones_in_small_batches(au
             await zk.create(f"/a/large{number}", bytes(500_000))
         await Exporter(zk, Writer("cbor", "/a"), with_ephemerals=False).run("/a", discard, batches.append)
     assert batches == [516, 15, 10]
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+async def test_an_export_never_pairs_new_data_with_an_old_acl(autojump_clock, is_recreated):
+    chunks = []
+
+    async def write(chunk):
+        if not chunks and is_recreated:
+            await zk.delete("/a/z")
+            await zk.create("/a/z", b"secret", acl=READ_ACL)
+        elif not chunks:
+            await zk.set_acl("/a/z", [ACL(Perms.READ | Perms.WRITE, Id("world", "anyone"))])
+            await zk.set("/a/z", b"secret")
+        chunks.append(chunk)
+
+    async with distant_clients(1, ROUND_TRIP) as (zk,):
+        await create_all(zk, ["/a", "/a/z"])
+        for number in range(20):
+            await zk.create(f"/a/large{number}", bytes(300_000))
+        await Exporter(zk, Writer("json", "/a"), with_ephemerals=False).run("/a", write, lambda count: None)
+    (line,) = (line for line in b"".join(chunks).splitlines() if b"secret" in line)
+    assert [entry["perms"] for entry in json.loads(line)["acl"]] == ["r" if is_recreated else "rw"]

@@ -7,6 +7,7 @@ import trio
 
 import coord
 from coord import ACL, Id, Perms
+from coord.testing import embedded_server
 from tests.support.latency import distant_clients
 from tests.support.subtrees import create_all
 
@@ -27,7 +28,7 @@ def without(permission):
     return [ACL(Perms.ALL & ~permission, Id("world", "anyone"))]
 
 
-@pytest.mark.parametrize(("count", "limit"), [(0, 2), (1, 4), (2, 4), (2000, 20)])
+@pytest.mark.parametrize(("count", "limit"), [(0, 2), (1, 4), (2, 4), (2000, 25)])
 async def test_the_round_trips_for_leaves(clients, count, limit):
     zk, _ = clients
     await create_all(zk, leaves("/a", count))
@@ -85,3 +86,11 @@ async def test_a_deep_chain_is_deleted(clients):
     await create_all(zk, ["/a" * depth for depth in range(1, 700)])
     await zk.delete_recursive("/a")
     assert await zk.exists("/a") is None
+
+
+async def test_a_server_with_a_low_limit_for_requests_keeps_the_connection(autojump_clock):
+    async with embedded_server(jute_maxbuffer=16384) as server, coord.connect(server.connect_string) as zk:
+        for path in leaves("/a-parent-with-a-long-name", 800):
+            await zk.create(path)
+        with trio.fail_after(10):
+            await zk.delete_recursive("/a-parent-with-a-long-name")

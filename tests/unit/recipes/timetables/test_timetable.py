@@ -822,3 +822,16 @@ async def test_a_command_rereads_only_the_job_that_it_has_changed(hosts: str) ->
     read = {event[2] for event in seen.of("request_ended") if event[1] == "get"}
     assert {path.split("/")[2] for path in read} == {".orders", "job7", "job8"}
     assert len(log.done) == 1
+
+
+async def test_many_jobs_run_on_a_server_with_a_low_limit_for_requests(autojump_clock: object) -> None:
+    log = Log()
+    async with embedded_server(jute_maxbuffer=16384) as server, coord.connect(server.connect_string) as zk:
+        table = Timetable(zk, "/jobs-" + "x" * 400)
+        for number in range(50):
+            table.add(f"job{number}", log.work("me"), **BY_HAND)
+        async with working(table):
+            await trio.sleep(1)
+            with trio.fail_after(5):
+                await table.start("job8")
+                await until(lambda: log.done)

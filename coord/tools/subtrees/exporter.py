@@ -87,7 +87,7 @@ class Exporter:
 
     async def _read(self, earlier_acls: _Acls, paths: Sequence[str]) -> list[Znode]:
         """Read the znodes' data, and omit deleted and skipped znodes. An ACL that has changed is read again,
-        so that new data is never recorded with an ACL that did not protect it."""
+        so that it is not older than the data."""
         nodes = without_missing(paths, await read_batch(self._zk, paths), "export")
         acls = {
             path: earlier_acls[path]

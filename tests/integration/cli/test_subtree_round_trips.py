@@ -7,11 +7,13 @@ import json
 import pytest
 import trio
 
+import coord
 from coord import ACL, OPEN_ACL, READ_ACL, Id, Perms
 from coord.cli.subtree_commands import tree
 from coord.console.deletions import delete
 from coord.console.search import search
 from coord.console.streaming import Progress
+from coord.testing import embedded_server
 from coord.tools.subtrees.commands import delete_all, list_all, set_all_acls
 from coord.tools.subtrees.export_format import Writer
 from coord.tools.subtrees.exporter import Exporter
@@ -86,3 +88,14 @@ async def test_an_export_never_pairs_new_data_with_an_old_acl(autojump_clock, is
         await Exporter(zk, Writer("json", "/a"), with_ephemerals=False).run("/a", write, lambda count: None)
     (line,) = (line for line in b"".join(chunks).splitlines() if b"secret" in line)
     assert [entry["perms"] for entry in json.loads(line)["acl"]] == ["r" if is_recreated else "rw"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["ls -R", "export", "deleteall"])
+async def test_a_command_finishes_on_a_server_with_a_low_limit_for_requests(autojump_clock, command):
+    parents = [f"/a/{number:036}" for number in range(30)]
+    async with embedded_server(jute_maxbuffer=16384) as server, coord.connect(server.connect_string) as zk:
+        for path in ["/a", *parents, *(f"{parent}/{number}" for parent in parents for number in range(30))]:
+            await zk.create(path)
+        with trio.fail_after(60):
+            await COMMANDS[command](zk)

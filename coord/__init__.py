@@ -40,7 +40,7 @@ if not TYPE_CHECKING:  # a type checker would accept every name
             keys = [key for key in vars(module) if key == "__all__" or not key.startswith("__")]
             globals().update({key: getattr(module, key) for key in keys})  # `getattr` resolves a lazy import
         if name not in globals():
-            hints = import_module("coord.internal.usage_hints")
+            hints = import_module("coord.internal.api.usage_hints")
             raise hints.missing_name_error(__name__, name, "coord.recipes")
         return globals()[name]
 

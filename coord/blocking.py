@@ -43,7 +43,7 @@ from coord.bridge.proxied_names import PROXIED
 from coord.bridge.proxy import Proxy, ProxyFactory
 from coord.bridge.thread_deadlines import fail_after as fail_after
 from coord.bridge.thread_deadlines import move_on_after as move_on_after
-from coord.internal import proxy_markers
+from coord.internal.api import proxy_markers
 from coord.recipes.base import grant
 
 _MIXINS = {

@@ -20,7 +20,7 @@ from unittest.mock import patch
 import trio
 
 import coord
-from coord.internal.async_values import AsyncValue
+from coord.internal.guest.async_values import AsyncValue
 from coord.recipes import RateLimiter
 from coord.testing import embedded_server
 

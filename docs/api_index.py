@@ -21,7 +21,7 @@ from typing import Any
 import coord
 import recipes
 from coord import blocking
-from coord.internal.proxy_markers import internal_members_of
+from coord.internal.api.proxy_markers import internal_members_of
 from docs.extensions.api import constant_docstring, export_groups, public_names
 
 MODULES = (

@@ -12,7 +12,7 @@ thread that runs trio, and programs use generated proxies that forward to them. 
 - `iterables` reads a caller's iterables in the caller's thread.
 - `docstrings` rewords the trio docstrings for each side.
 - `rebinding` makes a `LazyClient` and its recipes work after a fork.
-- `thread_side` and the other ``thread_*`` modules implement `coord.blocking`. `stub` generates its type stub.
+- `thread_side` and the other ``thread_*`` modules implement `coord.blocking`.
 - `asyncio_side` and the other ``asyncio_*`` modules implement `coord.aio`.
 
 Ctrl-C can raise an exception between almost any two bytecodes of the main thread, so the order of statements

@@ -58,9 +58,9 @@ from coord.bridge.proxy import (
     return_self,
     take_unread,
 )
-from coord.internal.callbacks import NotStarted, call_async, check_async
-from coord.internal.proxy_markers import has_results_to_deliver, is_grant_holder, is_job_run
-from coord.internal.usage_hints import WITH_HINT
+from coord.internal.api.callbacks import NotStarted, call_async, check_async
+from coord.internal.api.proxy_markers import has_results_to_deliver, is_grant_holder, is_job_run
+from coord.internal.api.usage_hints import WITH_HINT
 from coord.recipes.base.exit_status import is_deliberate_exit
 
 T = TypeVar("T")

@@ -20,7 +20,7 @@ from concurrent.futures import CancelledError
 from contextvars import copy_context
 from typing import Any, Final, Protocol
 
-from coord.internal.callbacks import signature_of
+from coord.internal.api.callbacks import signature_of
 
 
 def is_tested_interpreter(implementation: str, version: tuple[int, int], abiflags: str) -> bool:

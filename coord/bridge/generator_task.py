@@ -19,7 +19,7 @@ import trio
 
 from coord.bridge.calls import TaskCall
 from coord.bridge.portal import Portal
-from coord.internal.proxy_markers import internal_members
+from coord.internal.api.proxy_markers import internal_members
 
 
 @internal_members("abandon", "ended", "generator", "lose_grants", "task")

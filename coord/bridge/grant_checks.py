@@ -14,7 +14,7 @@ from typing import Final
 
 from coord.bridge.portal import Portal
 from coord.bridge.proxy import Proxy
-from coord.internal import embedded_servers
+from coord.internal.guest import embedded_servers
 from coord.internal.system.clocks import continuous_seconds
 
 FRESH_CHECK_SECONDS: Final = 0.001

@@ -17,7 +17,7 @@ from types import GeneratorType
 from typing import Any, Final
 
 from coord.bridge.django_state import open_database_connections
-from coord.internal.callbacks import signature_of
+from coord.internal.api.callbacks import signature_of
 
 NESTED_PARAMETERS: Final = frozenset(("assignment", "targets"))
 """The parameters of coord's own functions that take a mapping whose values are iterables."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from coord import Client, Events, Guard, Janitor, LazyClient, LiveSession, States, Transaction, Watch
-from coord.internal.async_values import AsyncBool, AsyncValue
+from coord.internal.guest.async_values import AsyncBool, AsyncValue
 from coord.recipes import lazy_names
 
 # fmt: off

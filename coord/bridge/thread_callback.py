@@ -34,10 +34,10 @@ from coord.bridge.proxy import Proxy
 from coord.bridge.thread_deadlines import Cancelled
 from coord.bridge.thread_gate import ThreadGate
 from coord.bridge.thread_pool import ThreadPool
-from coord.internal.callbacks import NotStarted, not_synchronous
-from coord.internal.proxy_markers import is_job_run
+from coord.internal.api.callbacks import NotStarted, not_synchronous
+from coord.internal.api.proxy_markers import is_job_run
+from coord.internal.guest.thread_context import copy_for_thread
 from coord.internal.tasks import move_on_when
-from coord.internal.thread_context import copy_for_thread
 from coord.recipes.base.exit_status import as_interruption, in_job, is_successful_exit
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.stopping import warn_of_cut_work

@@ -22,7 +22,7 @@ import trio
 
 from coord.bridge.calls import TooSlowError
 from coord.bridge.portal import Portal, default_portal
-from coord.internal.values import Duration, checked_seconds
+from coord.internal.api.values import Duration, checked_seconds
 
 
 class Cancelled(BaseException):

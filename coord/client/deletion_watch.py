@@ -21,7 +21,7 @@ from coord.client.operations import Operations
 from coord.client.protocol.calls import Call, reply_of
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import CoordError, NoNode, QuotaExceeded
-from coord.internal.safe_logger import SafeLogger
+from coord.internal.guest.safe_logger import SafeLogger
 from coord.wire.fast_client import pack_path_watch, read_stat
 from coord.wire.records import REPLY_HEADER_BYTES, EventType, Op, Stat
 

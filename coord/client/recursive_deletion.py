@@ -20,11 +20,11 @@ from coord.client.compound_operations import (
     read_many,
     size_in_batch,
 )
+from coord.client.conflict_backoff import count_conflict
 from coord.client.observer import expecting
 from coord.client.operations import GetChildren, Operations
 from coord.client.protocol.requests import check_listed_paths
 from coord.errors import NoNode, NotEmpty, RequestFailed
-from coord.internal.backoff import count_conflict
 from coord.wire.paths import join
 
 ATOMIC_ATTEMPTS: Final = 3

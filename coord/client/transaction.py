@@ -25,8 +25,8 @@ from coord.client.protocol.requests import (
     create_request,
 )
 from coord.errors import CoordError, ErrorCode, RequestFailed, RolledBack
-from coord.internal.usage_hints import AsyncWithOnly
-from coord.internal.values import Duration
+from coord.internal.api.usage_hints import AsyncWithOnly
+from coord.internal.api.values import Duration
 from coord.wire.records import (
     ACL,
     REPLY_HEADER_BYTES,

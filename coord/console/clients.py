@@ -22,7 +22,7 @@ import trio
 from coord import AuthFailed, Client, CoordError
 from coord.console.errors import ApiError
 from coord.errors import SessionClosedRequireSaslAuth
-from coord.internal.async_values import AsyncValue
+from coord.internal.guest.async_values import AsyncValue
 
 Credentials = tuple[tuple[str, str], ...]
 """Pairs of a scheme and a secret, such as ("digest", "ann:secret"). Empty for an anonymous user."""

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from coord import BadArguments, BadVersion, Client, NoAuth, NoNode, NotEmpty, RequestFailed
 from coord.client.protocol.requests import check_listed_paths
+from coord.client.retry import idempotent
 from coord.console.arguments import get_int, get_str, get_str_list, get_zxid
 from coord.console.errors import ApiError
 from coord.console.listings import (
@@ -27,7 +28,6 @@ from coord.console.listings import (
 )
 from coord.console.streaming import Progress
 from coord.console.writes import Fields, check_not_recreated, recreated_error
-from coord.internal.retry import idempotent
 from coord.tools.subtrees.commands import check_deletable
 from coord.tools.subtrees.walk import batches, for_each
 from coord.wire.paths import parent_of

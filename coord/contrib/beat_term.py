@@ -18,10 +18,12 @@ from typing import Final, Self
 
 from coord import CoordError, NodeExists, NoNode, Stat
 from coord.blocking import Client, Grant, fail_after
-from coord.internal.beat_record import BeatRecord
+from coord.client.retry import Retry
 from coord.internal.doubling_pause import DoublingPause
-from coord.internal.retry import Retry
-from coord.internal.run_history import (
+from coord.internal.guest.safe_logger import SafeLogger
+from coord.recipes.base.znode_names import znode_name
+from coord.recipes.job_records.beat_record import BeatRecord
+from coord.recipes.job_records.run_history import (
     HISTORY,
     History,
     Record,
@@ -31,9 +33,7 @@ from coord.internal.run_history import (
     skipped_range,
     worker_name,
 )
-from coord.internal.run_outcomes import DONE, FAILED, INTERRUPTED, RUNNING, SKIPPED, WAITING
-from coord.internal.safe_logger import SafeLogger
-from coord.internal.znode_names import znode_name
+from coord.recipes.job_records.run_outcomes import DONE, FAILED, INTERRUPTED, RUNNING, SKIPPED, WAITING
 
 logger = SafeLogger("coord.contrib")
 

@@ -18,7 +18,7 @@ from celery.schedules import crontab
 from celery.utils.time import maybe_make_aware
 
 from coord.contrib.beat_term import TIMES_MAX
-from coord.internal.beat_record import Crontab
+from coord.recipes.job_records.beat_record import Crontab
 
 _FIELD_SIZES: Final = {"minute": 60, "hour": 24, "day_of_week": 7, "day_of_month": 31, "month_of_year": 12}
 """The number of values of each field, in the order of `crontab`'s arguments."""

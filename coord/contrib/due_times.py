@@ -22,8 +22,8 @@ from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
-from coord.internal.run_history import DATES
-from coord.internal.znode_names import znode_name
+from coord.recipes.base.znode_names import znode_name
+from coord.recipes.job_records.run_history import DATES
 
 try:
     from apscheduler.triggers.calendarinterval import CalendarIntervalTrigger

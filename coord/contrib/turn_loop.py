@@ -23,6 +23,7 @@ from apscheduler import events
 from apscheduler.util import iscoroutinefunction_partial
 
 from coord import CoordError, Loss, aio
+from coord.client.retry import idempotent, is_transient
 from coord.contrib.due_times import DueTime, JobTimes, interval_of
 from coord.contrib.job_runs import (
     OVERRUN,
@@ -34,10 +35,9 @@ from coord.contrib.job_runs import (
     skipped_record,
     tolerance_ms,
 )
-from coord.internal.retry import idempotent, is_transient
-from coord.internal.run_history import DATES, SHORT_DELAY_SECONDS, Record
-from coord.internal.run_outcomes import INTERRUPTED
-from coord.internal.safe_logger import SafeLogger
+from coord.internal.guest.safe_logger import SafeLogger
+from coord.recipes.job_records.run_history import DATES, SHORT_DELAY_SECONDS, Record
+from coord.recipes.job_records.run_outcomes import INTERRUPTED
 
 _DATE_REQUESTS_MAX: Final = 10
 """How many date jobs of one scheduler request their turns at the same time."""

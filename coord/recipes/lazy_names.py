@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from coord.internal.lazy_imports import import_on_first_use
+from coord.internal.guest.lazy_imports import import_on_first_use
 
 NAMES_BY_MODULE: Final = {
     "coord.recipes.barrier": "Barrier",
@@ -57,8 +57,8 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.timetables.layout": "RunRecord",
     "coord.recipes.timetables.run": "Run",
     "coord.recipes.timetables.timetable": "JobStatus Timetable",
-    "coord.internal.retry": "Retry",
-    "coord.internal.znode_names": "znode_name",
+    "coord.client.retry": "Retry",
+    "coord.recipes.base.znode_names": "znode_name",
 }
 
 MODULES: Final = {name: module for module, names in NAMES_BY_MODULE.items() for name in names.split()}

@@ -24,9 +24,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord.errors import ConfigError, how_to_install
 from coord.internal.patterns import repeated
-from coord.internal.text_files import SAVE_AS_UTF_8, decode_text, is_utf_16
-from coord.internal.unreadable_files import describe_unreadable
-from coord.internal.whole_files import read_whole
+from coord.internal.user_files.text_files import SAVE_AS_UTF_8, decode_text, is_utf_16
+from coord.internal.user_files.unreadable_files import describe_unreadable
+from coord.internal.user_files.whole_files import read_whole
 from coord.limits import CONFIG_FILE_BYTES_MAX
 from coord.security.certificates import (
     der_sequence,

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.errors import ConfigError
-from coord.internal.safe_logger import SafeLogger
+from coord.internal.guest.safe_logger import SafeLogger
 from coord.security.key_stores import as_pem, has_revocation_list, trusted_certificates
 from coord.security.tls_settings import ClientAuth, Store, TlsSettings
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from coord.internal.doubling_pause import DoublingPause
-from coord.internal.randomness import system_random
+from coord.internal.guest.randomness import system_random
 
 
 class Backoff:

@@ -22,7 +22,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from coord.internal.formatting import utc_time
-from coord.internal.text_files import compression_format
+from coord.internal.user_files.text_files import compression_format
 from coord.storage.files import SYNC_CHUNK_BYTES, StorageDamaged, UnknownFormat, wrap_read_errors
 
 MAGIC: Final = b"coord backup "

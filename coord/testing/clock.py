@@ -11,8 +11,8 @@ from math import inf
 import trio
 from trio.testing import MockClock
 
-from coord.internal.values import Duration, seconds_of
-from coord.internal.wall_time import unix_time
+from coord.internal.api.values import Duration, seconds_of
+from coord.recipes.base.wall_time import unix_time
 
 
 async def advance(seconds: Duration) -> None:

@@ -28,8 +28,8 @@ import trio
 from coord import LiveSession
 from coord.bridge.proxy import Proxy
 from coord.config import Config
-from coord.internal import embedded_servers
-from coord.internal.values import Duration, seconds_of
+from coord.internal.api.values import Duration, seconds_of
+from coord.internal.guest import embedded_servers
 from coord.operating.hooks import server_with_hooks
 from coord.server.disk.writer import MemoryDisk
 from coord.server.environment import Environment

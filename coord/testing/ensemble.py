@@ -18,7 +18,7 @@ import trio
 
 from coord.config import Config
 from coord.config.values import Member
-from coord.internal.values import Duration
+from coord.internal.api.values import Duration
 from coord.server.network.selector import SocketSelector
 from coord.testing.client_partitions import are_clients
 from coord.testing.clock import advance

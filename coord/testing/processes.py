@@ -11,8 +11,8 @@ from pathlib import Path
 
 import trio
 
+from coord.internal.api.values import Duration, seconds_of
 from coord.internal.system.files import temporary_directory
-from coord.internal.values import Duration, seconds_of
 from coord.operating.commands.ensemble import (
     LocalMember,
     Status,

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Final
 
 from coord import BadArguments, Client, NodeExists, NoNode, NotEmpty, Transaction
-from coord.internal.run_history import DATES, HISTORY
+from coord.recipes.job_records.run_history import DATES, HISTORY
 from coord.recipes.once.layout import TURNS
 from coord.tools.subtrees.walk import Walk, batches
 

@@ -16,7 +16,7 @@ import trio
 
 from coord import Watch
 from coord.internal.system import files
-from coord.internal.whole_files import FileTooLarge, read_to_end
+from coord.internal.user_files.whole_files import FileTooLarge, read_to_end
 from coord.tools.results import Result
 from coord.wire.records import QuickDataclass
 

@@ -14,8 +14,8 @@ from typing import Any
 from coord import Client, NoAuth, NoNode
 from coord.internal.formatting import local_time
 from coord.internal.logs import one_line
-from coord.internal.run_outcomes import FAILED, RUNNING, SKIPPED, WAITING
 from coord.recipes import RunRecord, Timetable
+from coord.recipes.job_records.run_outcomes import FAILED, RUNNING, SKIPPED, WAITING
 from coord.recipes.timetables.layout import STATE
 from coord.recipes.timetables.timetable import skip_run_if
 from coord.tools.apscheduler_removal import remove_apscheduler_job

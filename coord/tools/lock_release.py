@@ -21,7 +21,7 @@ from typing import Any, Final
 import trio
 
 from coord import BadVersion, Client, CoordError, Node, NoNode, Stat
-from coord.internal.retry import Retry, idempotent
+from coord.client.retry import Retry, idempotent
 from coord.recipes import CURATOR, Kind
 from coord.recipes.base.contender_names import parse_contender
 from coord.recipes.base.grant import REVOKE

@@ -8,7 +8,7 @@ from typing import Any, Final
 import trio
 
 import coord
-from coord.internal.async_values import AsyncValue
+from coord.internal.guest.async_values import AsyncValue
 from coord.recipes import Broker, BrokerRegistry, Listener, TopicPartition, Topics, TopicsView
 
 Json = dict[str, Any]

@@ -18,7 +18,7 @@ from typing import Final
 import trio
 
 import coord
-from coord.internal.async_values import AsyncValue
+from coord.internal.guest.async_values import AsyncValue
 from coord.recipes import (
     Broker,
     BrokerRegistry,

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 import trio
 
 import coord
-from coord.internal.async_values import AsyncValue
+from coord.internal.guest.async_values import AsyncValue
 from coord.recipes import Broker, BrokerInfo, BrokerRegistry, PartitionState, TopicPartition, Topics
 from coord.recipes.kafka.records import CONTROLLER, CONTROLLER_EPOCH, decode_controller, decode_epoch
 from coord.testing import LocalServer, Status

@@ -42,8 +42,8 @@ from typing import IO, Final, NamedTuple, TypeVar
 
 import trio
 
-from coord.internal.async_values import AsyncValue
 from coord.internal.child_python import child_environment, module_command
+from coord.internal.guest.async_values import AsyncValue
 from coord.internal.system.files import temporary_directory
 from coord.internal.system.pipes import wait_for_end_of_input
 from coord.internal.system.process_groups import freeze, kill_process_group, open_process_group, resume

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from random import Random
 from unittest.mock import patch
 
-from coord.internal.randomness import system_random
+from coord.internal.guest.randomness import system_random
 
 
 @contextmanager

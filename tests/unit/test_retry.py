@@ -3,7 +3,7 @@
 import pytest
 
 from coord import BadVersion, ClientClosed, ConnectionLost, NoNode, RequestTooLarge, SessionExpired
-from coord.internal.retry import Retry, idempotent
+from coord.client.retry import Retry, idempotent
 from recipes import OutcomeUnknown
 
 

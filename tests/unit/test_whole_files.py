@@ -13,7 +13,7 @@ from coord.cli.topics.recover import read_inventory
 from coord.config.files import read_properties
 from coord.config.loading import read_secret
 from coord.errors import ConfigError
-from coord.internal.whole_files import FileTooLarge, read_to_end, read_whole
+from coord.internal.user_files.whole_files import FileTooLarge, read_to_end, read_whole
 
 
 @pytest.mark.parametrize(

@@ -7,10 +7,10 @@ from typing import Any, Final
 from coord import Client, NoAuth
 from coord.client.extensions import raise_tokens
 from coord.client.local.local_server import parse_local
-from coord.internal.tokens import epochs_after, precision_note
 from coord.tools.command_io import Output
 from coord.tools.results import Note, long_json
 from coord.wire.records import QuickDataclass
+from coord.wire.tokens import epochs_after, precision_note
 
 _NO_AUTH: Final = (
     "only the super user may do this, unless the ACL of /zookeeper/config allows others: pass its "

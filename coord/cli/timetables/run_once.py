@@ -34,7 +34,7 @@ from coord.cli.locks.run_locked import (
 from coord.cli.output import print_error
 from coord.client.compound_operations import owner_names
 from coord.client.protocol.requests import check_path
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from coord.internal.system.supervision import SIGNALLED, CommandExit
 from coord.internal.system.supervisors import TERMINATION_SIGNALS
 from coord.internal.tasks import background_task

@@ -13,7 +13,7 @@ from coord import Client
 from coord.cli.job import ExitWith
 from coord.cli.topics.commands import FAILED
 from coord.cli.topics.results import id_list, replication_factors
-from coord.internal.whole_files import read_whole
+from coord.internal.user_files.whole_files import read_whole
 from coord.limits import INVENTORY_BYTES_MAX
 from coord.recipes import RecoveryPlan, TopicPartition, Topics, WrongCluster
 from coord.recipes.kafka.reports import topics_command

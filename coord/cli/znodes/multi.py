@@ -37,7 +37,7 @@ from coord.cli.job import Job, Needs
 from coord.cli.quoting import Command, UnclosedQuote, split
 from coord.cli.znodes import commands
 from coord.cli.znodes import options as znodes
-from coord.internal.text_files import NOT_UTF_8, decode_text, has_invalid_utf_8
+from coord.internal.user_files.text_files import NOT_UTF_8, decode_text, has_invalid_utf_8
 from coord.tools.command_io import STANDARD_INPUT, Content, Output
 from coord.tools.formats import format_stat
 from coord.tools.results import Note, stat_json

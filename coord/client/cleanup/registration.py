@@ -18,7 +18,7 @@ from coord.client.cleanup.table import Entry, SessionTable
 from coord.client.connection.hosts import Host
 from coord.client.protocol.calls import SessionHandle
 from coord.errors import BadArguments
-from coord.internal.values import bytes_of
+from coord.internal.api.values import bytes_of
 from coord.security.tls_settings import TlsSettings
 
 

@@ -14,7 +14,7 @@ from threading import RLock
 from typing import NamedTuple
 
 from coord.client.cleanup.layout import SLOT, SLOTS, TABLE_BYTES
-from coord.internal.signal_safe import call_locked
+from coord.internal.guest.signal_safe import call_locked
 
 
 class Entry(NamedTuple):

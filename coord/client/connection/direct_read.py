@@ -34,7 +34,7 @@ from weakref import WeakSet
 
 import trio
 
-from coord.internal.fork_check import this_process
+from coord.internal.guest.fork_check import this_process
 
 PEEK_BYTES: Final = 64 * 1024
 """Longer replies are always read by the trio thread."""

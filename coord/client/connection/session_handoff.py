@@ -13,8 +13,8 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from coord.internal.fork_check import this_process
-from coord.internal.signal_safe import Scheduler, current_scheduler
+from coord.internal.guest.fork_check import this_process
+from coord.internal.guest.signal_safe import Scheduler, current_scheduler
 
 _newest: Final[WeakValueDictionary[tuple[int, bytes], SessionHandoff]] = WeakValueDictionary()
 """Maps a session's id and password to the client that connected with it most recently."""

@@ -12,10 +12,10 @@ from contextlib import suppress
 from pathlib import Path
 from threading import RLock
 
-from coord.internal.local_directory import PROCESSES, ProcessFileName
-from coord.internal.signal_safe import call_locked
+from coord.internal.guest.signal_safe import call_locked
 from coord.internal.system.files import delete_file
 from coord.internal.system.local_sockets import pid_namespace
+from coord.wire.client_names import PROCESSES, ProcessFileName
 
 
 class ProcessFile:

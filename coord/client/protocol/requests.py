@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from coord.errors import BadArguments
-from coord.internal.values import Duration, check_flag, checked_seconds, optional_seconds
+from coord.internal.api.values import Duration, check_flag, checked_seconds, optional_seconds
 from coord.limits import TTL_MS_MAX
 from coord.wire.paths import has_supplementary_character, is_valid, validation_error
 from coord.wire.records import (

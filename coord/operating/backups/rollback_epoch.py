@@ -11,10 +11,10 @@ import sys
 import time
 from typing import Final, NamedTuple
 
-from coord.internal.tokens import last_token_of, parse_fencing_token, precision_note
 from coord.limits import EPOCHS_SKIPPED
 from coord.replica.clients.session_tracker import avoid_session_ids, epoch_in_session_id
 from coord.state.machine import Machine
+from coord.wire.tokens import last_token_of, parse_fencing_token, precision_note
 from coord.zab.clock_epochs import epoch_at, is_clock_epoch, start_of
 from coord.zab.history import epoch_of
 

@@ -24,7 +24,6 @@ from coord.config import Config
 from coord.errors import CoordError
 from coord.internal.listening import listen
 from coord.internal.logs import fields
-from coord.internal.tokens import HOW_TO_KEEP_TOKENS
 from coord.operating.joining.control_socket import ALREADY_BOOTSTRAPPED
 from coord.operating.joining.discovery import (
     Discovery,
@@ -38,6 +37,7 @@ from coord.replica.members.divergence import how_to_compare
 from coord.replica.members.peer_info import OwnPeerInfo, PeerInfo, PeerRejected
 from coord.server.network.handshake import UNKNOWN_ID, Identity, Purpose, accept_handshake
 from coord.server.network.member_tls import MemberTls
+from coord.wire.tokens import HOW_TO_KEEP_TOKENS
 
 log = logging.getLogger("coord.server")
 

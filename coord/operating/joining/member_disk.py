@@ -20,7 +20,6 @@ from urllib.parse import quote, unquote
 from coord.config import Config
 from coord.config.membership import Membership
 from coord.errors import ConfigError, CoordError, NodeExists, NoNode
-from coord.internal.tokens import HOW_TO_KEEP_TOKENS
 from coord.replica.members.deployment import Addresses
 from coord.replica.members.divergence import how_to_compare
 from coord.replica.members.peer_info import DISK_RECORDS
@@ -33,6 +32,7 @@ from coord.storage.files import StorageDamaged, delete_files, has_data, replace_
 from coord.storage.metadata_files import COORD_DIR, Owner
 from coord.storage.unfinished import require_finished
 from coord.wire.records import ACL, Id, Perms
+from coord.wire.tokens import HOW_TO_KEEP_TOKENS
 
 if TYPE_CHECKING:
     from coord.client.client import Client

@@ -26,6 +26,7 @@ Running the user's code:
 
 - `stopping` asks a function to stop, and enforces its grace period.
 - `exit_status` decides whether a job ran to completion.
+- `signal_frames` recognizes an exception that a signal handler has raised.
 - `background_errors` has the rule for errors that occur in the background meanwhile.
 
 Znodes and their data:
@@ -33,9 +34,9 @@ Znodes and their data:
 - `kept_node` has `KeptNode`, an ephemeral znode that is recreated whenever it disappears.
 - `restore_failure` ends the waits for a `KeptNode` that cannot recreate its znode.
 - `container_parent` creates a recipe's parent znode, and `own_path` chooses the ACL of a recipe's own path.
-- `names` validates paths and names, and `json_data` reads and writes JSON.
+- `names` validates paths and names, `znode_names` encodes any text as a name, and `json_data` handles JSON.
 - `participants` reads the members of a double barrier, also for `coord.tools`.
 - `watch_check` finds the events that a server has withheld because of an ACL.
 
-`run_dict` holds the state that the recipe objects of one trio run share.
+`run_dict` holds the state that the recipe objects of one trio run share, and `wall_time` is their clock.
 """

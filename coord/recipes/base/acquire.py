@@ -23,9 +23,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, ParamSpec, Type
 import trio
 
 from coord.client.observer import Acquisition
-from coord.internal.callbacks import check_async, signature_of
-from coord.internal.proxy_markers import holds_grant
-from coord.internal.usage_hints import ASYNC_WITH_ADVICE
+from coord.internal.api.callbacks import check_async, signature_of
+from coord.internal.api.proxy_markers import holds_grant
+from coord.internal.api.usage_hints import ASYNC_WITH_ADVICE
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Final, Self, TypeGuard, TypeVar
 
-from coord.internal.signal_frames import is_from_signal_handler, remember_handlers
+from coord.recipes.base.signal_frames import is_from_signal_handler, remember_handlers
 
 A = TypeVar("A")
 T = TypeVar("T")

@@ -13,7 +13,7 @@ import trio
 
 from coord import QuotaExceeded
 from coord.client.protocol.limit_errors import is_lack_of_memory
-from coord.internal.safe_logger import SafeLogger
+from coord.internal.guest.safe_logger import SafeLogger
 
 logger = SafeLogger("recipes")
 

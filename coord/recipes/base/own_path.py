@@ -14,7 +14,7 @@ from typing import Final
 from coord import ACL, Client, InvalidACL, NoAuth, NodeExists, NoNode, NotReadOnly, Perms
 from coord.client.observer import expecting
 from coord.client.protocol.requests import CreateOptions
-from coord.internal.retry import Retry, idempotent
+from coord.client.retry import Retry, idempotent
 from coord.wire.paths import ROOT, parent_of
 
 _RECIPES_THAT_WRITE: Final = ("DoubleBarrier", "Once")

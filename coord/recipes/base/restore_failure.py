@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 
 import trio
 
-from coord.internal.async_values import AsyncBool, AsyncValue
+from coord.internal.guest.async_values import AsyncBool, AsyncValue
 
 T = TypeVar("T")
 

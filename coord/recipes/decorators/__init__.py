@@ -26,11 +26,11 @@ from uuid import UUID
 import trio
 
 from coord import Client
-from coord.internal.callbacks import check_synchronous, signature_of
-from coord.internal.safe_logger import SafeLogger
-from coord.internal.znode_names import znode_name
+from coord.internal.api.callbacks import check_synchronous, signature_of
+from coord.internal.guest.safe_logger import SafeLogger
 from coord.limits import PATH_BYTES_MAX
 from coord.recipes.base.names import checked_path
+from coord.recipes.base.znode_names import znode_name
 from coord.recipes.decorators.call_binding import ADVICE, CallBinder
 from coord.recipes.decorators.lock_pair import LockPair
 from coord.recipes.lock import Lock

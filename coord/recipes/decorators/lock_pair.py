@@ -8,8 +8,8 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcon
 from functools import partial
 
 from coord import Client
-from coord.internal.proxy_markers import returns_grant
-from coord.internal.values import Duration, checked_seconds
+from coord.internal.api.proxy_markers import returns_grant
+from coord.internal.api.values import Duration, checked_seconds
 from coord.recipes.base.acquire import acquire_method
 from coord.recipes.base.grant import Grant
 from coord.recipes.base.hold_limit import HoldLimit

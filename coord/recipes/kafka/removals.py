@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from coord import Client, NoNode, NotEmpty
 from coord.client.compound_operations import read_or_watch
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from coord.recipes.base.fence import FencedTransaction
 from coord.recipes.kafka.batches import WRITE_BATCH
 from coord.recipes.kafka.cluster_id import new_uuid

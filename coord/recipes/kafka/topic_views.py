@@ -12,7 +12,7 @@ from typing import TypeVar
 import trio
 
 from coord import Client, Node, Resynced, States, WatchEvent
-from coord.internal.retry import idempotent
+from coord.client.retry import idempotent
 from coord.recipes.kafka.cluster_id import ClusterIdentity
 from coord.recipes.kafka.damage import read_znodes
 from coord.recipes.kafka.records import (

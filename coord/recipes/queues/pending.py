@@ -14,8 +14,8 @@ from typing import Literal
 
 from coord import ACL, BadVersion, Client, GetData, NoAuth, NodeExists, NoNode, Stat
 from coord.client.compound_operations import read_many
-from coord.internal.backoff import count_conflict
-from coord.internal.retry import Retry, idempotent
+from coord.client.conflict_backoff import count_conflict
+from coord.client.retry import Retry, idempotent
 from coord.recipes.errors import OutcomeUnknown
 from coord.recipes.queues.dead_letters import tries_of
 from coord.recipes.queues.layout import (

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from coord import ACL, Client, NoAuth, NodeExists, NoNode, QuotaExceeded, Transaction
 from coord.client.protocol.requests import as_bytes
-from coord.internal.retry import Retry
-from coord.internal.values import Duration, checked_seconds
+from coord.client.retry import Retry
+from coord.internal.api.values import Duration, checked_seconds
 from coord.recipes.base.fence import CollectedWrites, check_can_add, until_lost
 from coord.recipes.errors import OutcomeUnknown
 from coord.recipes.queues.delays import DELAY_MAX, delayed_prefix

@@ -18,7 +18,7 @@ import trio
 
 from coord import BadVersion, Client, GetData, NoNode, RequestFailed, Transaction
 from coord.client.compound_operations import node_or_none, read_many
-from coord.internal.retry import is_transient
+from coord.client.retry import is_transient
 from coord.recipes.base.contender_names import KAZOO
 from coord.recipes.base.contender_queue import WaitQueue
 from coord.recipes.errors import RateLimited

@@ -17,7 +17,7 @@ from typing import Final
 import trio
 
 from coord import BadVersion, Client
-from coord.internal.retry import Retry, idempotent
+from coord.client.retry import Retry, idempotent
 from coord.recipes.base.run_dict import RunDict
 from coord.recipes.rates.permit_log import BUCKETS, PermitLog, Settings
 from coord.recipes.rates.tickets import Ticket, TicketQueue

@@ -24,7 +24,7 @@ import trio
 
 from coord import Client, Node, Stat, Transaction
 from coord.client.compound_operations import get_many, is_standalone
-from coord.internal.backoff import count_conflict
+from coord.client.conflict_backoff import count_conflict
 from coord.recipes.base.json_data import encode_json, parse_json
 from coord.recipes.errors import LayoutConflict
 

@@ -18,7 +18,7 @@ import trio
 
 from coord import Client, NoNode, Watch
 from coord.client.observer import expecting
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from coord.internal.tasks import move_on_when
 from coord.recipes.base.contender_names import KAZOO
 from coord.recipes.base.contender_queue import WaitQueue

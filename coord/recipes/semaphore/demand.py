@@ -24,7 +24,7 @@ from weakref import WeakSet
 from coord import ACL, Client, NoNode, Perms
 from coord.client.compound_operations import select_children
 from coord.client.observer import expecting
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from coord.internal.tasks import background_task
 from coord.recipes.base.contender_names import ContenderName, Layout, ahead_of, named
 from coord.recipes.base.contender_queue import WaitQueue

@@ -19,8 +19,8 @@ import trio
 from coord import ACL, BadVersion, Client, GetChildren, NodeExists, NoNode, Stat, Watch
 from coord.client.compound_operations import filter_persistent, read_many, read_or_watch
 from coord.client.observer import expecting
+from coord.client.retry import Retry
 from coord.client.versions import data_losses, version_without_data
-from coord.internal.retry import Retry
 from coord.recipes.base.contender_names import KAZOO, Layout
 from coord.recipes.errors import LayoutConflict, SemaphoreMismatch
 from coord.recipes.semaphore.declared_limit import DeclaredLimit, LimitVersion

@@ -18,10 +18,10 @@ from uuid import UUID, uuid4
 import trio
 
 from coord import ACL, BadVersion, Client, CoordError, NoNode, Watch
+from coord.client.conflict_backoff import count_conflict
 from coord.client.deletion_watch import DeletionWatch
 from coord.client.observer import expecting
-from coord.internal.backoff import count_conflict
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from coord.recipes.base.container_parent import PARENT_ERRORS, ContainerParent
 from coord.recipes.base.contender_names import Kind, Layout
 from coord.recipes.base.contender_queue import (

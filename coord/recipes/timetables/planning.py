@@ -15,7 +15,15 @@ from collections.abc import Iterator, Mapping
 from math import inf
 from typing import Final, NamedTuple
 
-from coord.internal.run_outcomes import DONE, ERROR_MAX, FAILED, INTERRUPTED, RUNNING, SKIPPED, WAITING
+from coord.recipes.job_records.run_outcomes import (
+    DONE,
+    ERROR_MAX,
+    FAILED,
+    INTERRUPTED,
+    RUNNING,
+    SKIPPED,
+    WAITING,
+)
 from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
 from coord.recipes.timetables.replacement import (
     end_replacement,

@@ -20,7 +20,7 @@ from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from coord.errors import how_to_install
-from coord.internal.values import Duration, seconds_of
+from coord.internal.api.values import Duration, seconds_of
 
 NEVER: Final = int(datetime(9999, 1, 1, tzinfo=UTC).timestamp())
 """The scheduled time that a schedule returns when it has no more."""

@@ -23,7 +23,7 @@ from coord import (
     RequestFailed,
     Stat,
 )
-from coord.internal.retry import idempotent
+from coord.client.retry import idempotent
 from coord.tools.command_io import Output
 from coord.tools.results import PathResult, StatResult
 from coord.tools.subtrees.walk import BATCH_SIZE, Pipeline, Walk, batches, for_each

@@ -29,7 +29,7 @@ import cbor2
 
 from coord.client.protocol.requests import check_path
 from coord.errors import BadArguments
-from coord.internal.text_files import SAVE_AS_UTF_8, compression_format, is_utf_16
+from coord.internal.user_files.text_files import SAVE_AS_UTF_8, compression_format, is_utf_16
 from coord.limits import TTL_MS_MAX
 from coord.tools.results import acl_json, data_json
 from coord.wire.paths import parent_of

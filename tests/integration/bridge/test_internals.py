@@ -24,8 +24,8 @@ import coord
 from coord.bridge import fast_path
 from coord.bridge.asyncio_cancel import RepeatedCancel, _idle_wait_of, check_entered_in_body_task
 from coord.bridge.iterables import _event_loop_hidden
-from coord.internal.fork_check import _discard_trio_workers
-from coord.internal.usage_hints import WatchBlock, with_block_class
+from coord.internal.api.usage_hints import WatchBlock, with_block_class
+from coord.internal.guest.fork_check import _discard_trio_workers
 from coord.recipes.base.attempts import _READY_STEPS, one_attempt, wait_for_others
 from coord.recipes.base.caller_deadline import _enclosing_scopes
 from coord.recipes.base.exit_status import is_deliberate_exit

@@ -8,8 +8,8 @@ from typing import Any
 
 from coord import blocking
 from coord.__main__ import main
-from coord.internal.run_history import History, Record
-from coord.internal.znode_names import znode_name
+from coord.recipes.base.znode_names import znode_name
+from coord.recipes.job_records.run_history import History, Record
 from tests.integration.browser.console_thread import NARROW, expect
 from tests.support.waiting import WAIT_SECONDS, wait_until
 

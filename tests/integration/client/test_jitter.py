@@ -9,7 +9,7 @@ from tests.support.waiting import WAIT_SECONDS
 
 PROGRAM = """
 import os, random
-from coord.internal.randomness import system_random
+from coord.internal.guest.randomness import system_random
 
 system_random.random()
 child = os.fork()

@@ -22,7 +22,7 @@ from coord import Observer, blocking
 from coord.contrib import job_runs
 from coord.contrib.apscheduler import OnceExecutor, current_grant
 from coord.contrib.due_times import JobTimes
-from coord.internal.run_history import History, Record, skipped_range
+from coord.recipes.job_records.run_history import History, Record, skipped_range
 from coord.testing import ServerHandle
 from recipes import RunRecord
 from tests.support.waiting import WAIT_SECONDS, until, wait_until

@@ -9,7 +9,7 @@ import pytest
 from coord import RequestTooLarge
 from coord.blocking import Election, connect
 from coord.contrib.beat_term import BeatTerm
-from coord.internal.beat_record import BeatRecord
+from coord.recipes.job_records.beat_record import BeatRecord
 from coord.testing import server_in_thread
 from tests.integration.frameworks.torch_stand_in import load_torchrun
 

@@ -21,11 +21,11 @@ import trio
 
 import coord
 from coord.client.local.process_file import ProcessFile
-from coord.internal.local_directory import PROCESSES, ProcessFileName
 from coord.internal.system.local_sockets import connect_in, pid_namespace
 from coord.server import client_processes
 from coord.storage.files import has_data
 from coord.testing import embedded_ensemble, embedded_server
+from coord.wire.client_names import PROCESSES, ProcessFileName
 from recipes import Lock
 from tests.support.waiting import time_limit, until
 

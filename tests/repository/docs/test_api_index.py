@@ -13,7 +13,7 @@ import pytest
 
 import coord
 import recipes
-from coord.internal.proxy_markers import internal_members_of
+from coord.internal.api.proxy_markers import internal_members_of
 from tests.repository.docs.documents import ROOT
 
 TEXT = (ROOT / "docs/reference/api_index.md").read_text(encoding="utf-8")

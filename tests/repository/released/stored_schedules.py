@@ -16,8 +16,8 @@ from unittest.mock import patch
 import trio
 
 import coord
-from coord.internal.wall_time import unix_time
 from coord.recipes import Timetable
+from coord.recipes.base.wall_time import unix_time
 from coord.testing import embedded_server
 from tests.unit.recipes.timetables.workers import Log, working
 

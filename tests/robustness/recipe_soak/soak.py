@@ -15,7 +15,7 @@ from typing import NamedTuple
 import trio
 
 import coord
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from recipes import BrokerRegistry, Queue, Topics, assign
 from tests.robustness.recipe_soak.contender_process import Contender
 from tests.robustness.recipe_soak.faults import FaultInjector

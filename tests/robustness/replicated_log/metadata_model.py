@@ -21,7 +21,7 @@ from typing import Final
 import trio
 
 import coord
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from coord.recipes.kafka.records import (
     REMOVALS,
     TopicRecord,

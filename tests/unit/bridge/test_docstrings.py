@@ -13,7 +13,7 @@ import coord
 import recipes
 from coord import aio, blocking
 from coord.bridge import docstrings
-from coord.internal.proxy_markers import is_grant_method
+from coord.internal.api.proxy_markers import is_grant_method
 
 TRUE_IN_THREADS = (
     "A timeout or a cancellation withdraws the request.",

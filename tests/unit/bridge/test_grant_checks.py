@@ -10,7 +10,7 @@ from coord import ForkedClient, blocking
 from coord.bridge import grant_checks
 from coord.bridge.portal import Portal, as_default
 from coord.client.connection import session_guard
-from coord.internal import embedded_servers
+from coord.internal.guest import embedded_servers
 from coord.testing import embedded_server, server_in_thread
 from recipes import ItemLost, LockLost
 from tests.support.waiting import wait_until

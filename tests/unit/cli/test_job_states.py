@@ -8,7 +8,7 @@ import pytest
 import trio
 
 import coord
-from coord.internal.run_history import History, Record, worker_name
+from coord.recipes.job_records.run_history import History, Record, worker_name
 from coord.recipes.timetables.layout import Command
 from coord.tools import job_listing
 from recipes import Once, Run, Timetable

@@ -13,10 +13,10 @@ import pytest
 import trio
 
 import coord
-from coord.internal.beat_record import BeatRecord
 from coord.internal.formatting import local_time
-from coord.internal.run_history import History, Record, worker_name
-from coord.internal.znode_names import znode_name
+from coord.recipes.base.znode_names import znode_name
+from coord.recipes.job_records.beat_record import BeatRecord
+from coord.recipes.job_records.run_history import History, Record, worker_name
 from coord.recipes.timetables.layout import Cursor, JobState, RunRecord
 from coord.testing import embedded_server
 from coord.tools import job_listing

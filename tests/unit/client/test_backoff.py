@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from coord import BadVersion, ConnectionLost, NodeExists
+from coord.client.conflict_backoff import CONFLICTS_WITHOUT_PAUSE, STREAK_GAP_SECONDS
 from coord.client.connection.host_provider import PAUSE_SECONDS_FIRST, SHORT_CONNECTIONS_WITHOUT_BACKOFF
+from coord.client.retry import Retry, idempotent
 from coord.errors import ErrorCode
-from coord.internal.backoff import CONFLICTS_WITHOUT_PAUSE, STREAK_GAP_SECONDS
-from coord.internal.retry import Retry, idempotent
 from coord.wire.records import Op, encode_multi_failure
 from tests.unit.client.scripted import client_of, open_scripted
 

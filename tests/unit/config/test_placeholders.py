@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from coord.internal.text_files import is_placeholder
+from coord.internal.user_files.text_files import is_placeholder
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,8 @@ from starlette.routing import Mount
 
 import coord
 from coord.console.app import open_console
-from coord.internal.beat_record import BeatRecord
-from coord.internal.run_history import History, Record
+from coord.recipes.job_records.beat_record import BeatRecord
+from coord.recipes.job_records.run_history import History, Record
 from coord.testing import EmbeddedServer
 from coord.tools.subtrees import search_walk
 from recipes import BrokerInfo, BrokerRegistry, Lock, Once, Run, Timetable, Topics, assign

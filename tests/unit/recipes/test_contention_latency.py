@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from coord import BadVersion, NodeExists
-from coord.internal.retry import Retry, idempotent
+from coord.client.retry import Retry, idempotent
 from recipes import Counter, Lock, Queue, RateLimiter, ReadWriteLock, Semaphore
 from tests.support.latency import distant_clients
 

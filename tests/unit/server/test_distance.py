@@ -12,7 +12,7 @@ import pytest
 import trio
 
 import coord
-from coord.internal.randomness import system_random
+from coord.internal.guest.randomness import system_random
 from coord.replica.members.peer_info import PeerInfo
 from coord.security.sasl_settings import SaslSettings
 from coord.server.disk.recovery import PEER_WAIT_MS

@@ -7,7 +7,7 @@ import stat
 from pathlib import Path
 from typing import Final
 
-from coord.internal.lazy_imports import import_on_first_use
+from coord.internal.guest.lazy_imports import import_on_first_use
 from coord.internal.local_directory import CannotServe
 
 SEPARATORS: Final = "/"

@@ -11,9 +11,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 
 from coord import Client, NoNode
-from coord.internal.retry import idempotent
-from coord.internal.thread_group import computations
-from coord.internal.values import Duration
+from coord.client.retry import idempotent
+from coord.internal.api.values import Duration
+from coord.internal.guest.thread_group import computations
 from coord.recipes.base.timeouts import WaitLimit
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka import move_plans, views

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from itertools import islice
 
 from coord import Client, NodeExists, NoNode, RequestTooLarge, Watch
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from coord.recipes.base.timeouts import LongWait, WaitLimit
 from coord.recipes.kafka.admin.inspection import Inspector, targets_of
 from coord.recipes.kafka.admin.pending_moves import PendingMoves, Targets, blocked_moves, copying_moves

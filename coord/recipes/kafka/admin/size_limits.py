@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from coord import Client, RequestFailed, RequestTooLarge
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from coord.recipes.kafka.batches import REQUEST_BYTES
 from coord.recipes.kafka.records import INT_MAX
 

@@ -17,7 +17,7 @@ from typing import Final
 import trio
 
 from coord import BadVersion, RequestTooLarge
-from coord.internal.retry import Retry
+from coord.client.retry import Retry
 from coord.recipes.errors import BadRecord
 from coord.recipes.kafka.batches import COMPLETE_SINCE_BYTES, DEPARTURE_BYTES, BatchLimit, first_batch
 from coord.recipes.kafka.broker_side.isr_changes import IsrChange, IsrWriter, LeaderGrant, PendingChange

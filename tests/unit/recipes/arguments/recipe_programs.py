@@ -5,7 +5,6 @@ from __future__ import annotations
 import trio
 
 from coord import Loss
-from coord.internal.wall_time import unix_time
 from coord.recipes import (
     KAZOO,
     Barrier,
@@ -19,6 +18,7 @@ from coord.recipes import (
     Timetable,
     with_lock,
 )
+from coord.recipes.base.wall_time import unix_time
 from tests.unit.recipes.arguments.scene import ACL, CLIENT, PlannedFailure, program, with_scene
 
 RECIPE = {"zk": CLIENT, "path": "/p", "acl": ACL}

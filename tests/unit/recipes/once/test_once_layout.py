@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from coord.internal.values import SECONDS_MAX
+from coord.internal.api.values import SECONDS_MAX
 from coord.recipes.once.layout import (
     HOUR_MS,
     SUMMARY_NAME_BYTES_MAX,

@@ -14,7 +14,7 @@ from trio.testing import MockClock
 
 import coord
 from coord import Client
-from coord.internal.wall_time import server_time
+from coord.recipes.base.wall_time import server_time
 from coord.recipes.queues.backoff import NextItem, retry_delay
 from coord.recipes.queues.choice import EntryState, ItemChooser
 from coord.wire.records import Op

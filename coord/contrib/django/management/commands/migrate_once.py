@@ -19,7 +19,7 @@ from django.db import connections
 from coord import CoordError
 from coord.blocking import Grant, Lock, TooSlowError, connect
 from coord.contrib.configured_server import configured_server, with_preference
-from coord.internal.znode_names import znode_name
+from coord.recipes.base.znode_names import znode_name
 
 
 def _migrate() -> Any:

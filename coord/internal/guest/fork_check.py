@@ -17,8 +17,8 @@ from typing import Final
 
 import trio
 
-from coord.internal.safe_logger import SafeLogger
-from coord.internal.signal_safe import call_locked
+from coord.internal.guest.safe_logger import SafeLogger
+from coord.internal.guest.signal_safe import call_locked
 
 logger = SafeLogger("coord.client")
 

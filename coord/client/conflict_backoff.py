@@ -25,7 +25,7 @@ from typing import Final
 
 import trio
 
-from coord.internal.randomness import system_random
+from coord.internal.guest.randomness import system_random
 
 CONFLICTS_WITHOUT_PAUSE: Final = 10
 CONFLICTS_AFTER_LOST_RACE: Final = CONFLICTS_WITHOUT_PAUSE + 4

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final, Self
 
-from coord.internal.run_outcomes import DONE, ERROR_MAX, FAILED, RUNNING, SKIPPED
+from coord.recipes.job_records.run_outcomes import DONE, ERROR_MAX, FAILED, RUNNING, SKIPPED
 
 HISTORY: Final = "history"  # the name of the znode
 DATES: Final = "#dates"

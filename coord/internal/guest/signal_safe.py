@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 
 import trio
 
-from coord.internal.safe_logger import SafeLogger
+from coord.internal.guest.safe_logger import SafeLogger
 
 T = TypeVar("T")
 

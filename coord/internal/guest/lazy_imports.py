@@ -19,7 +19,7 @@ from threading import RLock
 from types import ModuleType
 from typing import Final, TypeVar
 
-from coord.internal.signal_safe import call_locked
+from coord.internal.guest.signal_safe import call_locked
 
 T = TypeVar("T")
 

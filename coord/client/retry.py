@@ -27,8 +27,8 @@ from functools import wraps
 from types import TracebackType
 from typing import Any, Self, TypeVar, cast
 
+from coord.client.conflict_backoff import ConflictBackoff, count_conflict
 from coord.errors import ConnectionLost, RequestTooLarge, SessionExpired
-from coord.internal.backoff import ConflictBackoff, count_conflict
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 

@@ -1,0 +1,1 @@
+"""Checks the arguments of public functions, explains mistakes, and marks classes for the bridge."""

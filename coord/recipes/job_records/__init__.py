@@ -1,0 +1,1 @@
+"""The stored formats of scheduled jobs, which the scheduler plugins write and `coord jobs` reads."""

@@ -1,0 +1,1 @@
+"""Generates `coord/blocking.pyi`. Start with `generator`."""

@@ -57,7 +57,7 @@ _MIXINS = {
 def _mixin_of(original: type) -> type[Proxy] | None:
     if original in PROXIED and thread_grants.gives_grants(original):
         return thread_grants.ReleasableRecipe
-    if original not in _MIXINS and proxy_markers.is_marked_losable(original):
+    if original not in _MIXINS and proxy_markers.can_be_lost.declared_by(original):
         return grant_checks.LosableMixin
     return _MIXINS.get(original)
 

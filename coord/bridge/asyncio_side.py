@@ -59,7 +59,7 @@ from coord.bridge.proxy import (
     take_unread,
 )
 from coord.internal.api.callbacks import NotStarted, call_async, check_async
-from coord.internal.api.proxy_markers import has_results_to_deliver, is_grant_holder, is_job_run
+from coord.internal.api.proxy_markers import delivers_results_first, holds_grant, outlasts_stop_requests
 from coord.internal.api.usage_hints import WITH_HINT
 from coord.recipes.base.exit_status import is_deliberate_exit
 
@@ -172,7 +172,7 @@ class AsyncioBlock(Generic[T]):
 
     def _lose(self) -> None:
         self._lost = True
-        if self._in_body and has_results_to_deliver(self._block.enter_future.result()):
+        if self._in_body and delivers_results_first.of(type(self._block.enter_future.result())):
             asyncio.get_running_loop().call_soon(self._cancel_body)  # after a task that is already woken
         else:
             self._cancel_body()
@@ -331,7 +331,7 @@ class AsyncioSide(Side):
 
 async def _aenter(self: Proxy) -> Any:
     self._refresh_binding()
-    if is_grant_holder(self._real):
+    if holds_grant.of(type(self._real)):
         check_entered_in_body_task(sys._getframe(1))
     block: AsyncioBlock[Any] = AsyncioBlock(self._portal, lambda: self._real)
     frame = key_of(sys._getframe(1))
@@ -431,7 +431,8 @@ class _AsyncioCallback(AwaitedCallback):
         self._task: asyncio.Task[Any] | None = None
         self._repeated_cancel: RepeatedCancel | None = None
         self._has_item = grant_of_item(args) is not None
-        self._has_job_run = any(is_job_run(getattr(argument, "_real", None)) for argument in args)
+        originals = (getattr(argument, "_real", None) for argument in args)
+        self._has_job_run = any(outlasts_stop_requests.of(type(original)) for original in originals)
         self._was_cut = False  # whether the task was still running when it was cancelled
         self._exit: SystemExit | None = None
 

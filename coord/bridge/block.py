@@ -38,7 +38,7 @@ from coord import Client
 from coord.bridge.calls import CallFuture, TaskCall
 from coord.bridge.portal import Portal
 from coord.errors import ClientClosed
-from coord.internal.api.proxy_markers import is_losable
+from coord.internal.api.proxy_markers import can_be_lost
 from coord.internal.tasks import on_background_failure
 from coord.recipes.base.background_errors import log_delayed_error, serves_thread
 from coord.recipes.base.grant import SHUTDOWN
@@ -57,7 +57,7 @@ def ensure_grants(value: Any) -> None:
     if isinstance(value, tuple):
         for part in value:
             ensure_grants(part)
-    elif is_losable(value) and value.lost:
+    elif can_be_lost.of(type(value)) and value.lost:
         value.ensure()
 
 

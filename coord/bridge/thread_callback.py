@@ -35,7 +35,7 @@ from coord.bridge.thread_deadlines import Cancelled
 from coord.bridge.thread_gate import ThreadGate
 from coord.bridge.thread_pool import ThreadPool
 from coord.internal.api.callbacks import NotStarted, not_synchronous
-from coord.internal.api.proxy_markers import is_job_run
+from coord.internal.api.proxy_markers import outlasts_stop_requests
 from coord.internal.guest.thread_context import copy_for_thread
 from coord.internal.tasks import move_on_when
 from coord.recipes.base.exit_status import as_interruption, in_job, is_successful_exit
@@ -71,7 +71,7 @@ class ThreadCallback(AwaitedCallback):
         for argument in args:
             if isinstance(argument, Proxy):
                 argument._callback = self
-                if is_job_run(argument._real):
+                if outlasts_stop_requests.of(type(argument._real)):
                     self._job_run = argument._real
                 elif isinstance(argument._real, Grant) and not in_job.get():
                     self._grant = argument._real

@@ -1,4 +1,4 @@
-"""Formats sizes and timestamps for the output of commands. Timestamps are Unix times in milliseconds."""
+"""Formats sizes, timestamps and ages for the commands. Timestamps are Unix times in milliseconds."""
 
 from __future__ import annotations
 
@@ -26,3 +26,21 @@ def local_time(milliseconds: int) -> str:
 def utc_time(milliseconds: int) -> str:
     """Format a timestamp for JSON, as in "2025-12-20T10:00:00.000+00:00"."""
     return datetime.fromtimestamp(milliseconds / 1000, UTC).isoformat(timespec="milliseconds")
+
+
+def format_time(milliseconds: int) -> str:
+    """Format a point in time in the local time zone: ``2026-01-31 14:05:09``."""
+    return local_datetime(milliseconds).strftime("%Y-%m-%d %H:%M:%S")
+
+
+def format_age(milliseconds: int) -> str:
+    """Format an age with at most two units: ``7s``, ``3m05s``, ``2h30m``, ``4d01h``. A negative age, which
+    clock skew can cause, counts as 0."""
+    seconds = max(0, milliseconds) // 1000
+    if seconds < 60:
+        return f"{seconds}s"
+    if seconds < 3600:
+        return f"{seconds // 60}m{seconds % 60:02}s"
+    if seconds < 86400:
+        return f"{seconds // 3600}h{seconds % 3600 // 60:02}m"
+    return f"{seconds // 86400}d{seconds % 86400 // 3600:02}h"

@@ -1,4 +1,4 @@
-"""Formats ACLs, Stats and lists as zkCli does, sorts names, and formats times. Sans-I/O."""
+"""Formats ACLs, Stats and lists as zkCli does, and sorts names. Sans-I/O."""
 
 from __future__ import annotations
 
@@ -65,21 +65,3 @@ def printable(text: str) -> str:
 
 def _java_time(milliseconds: int) -> str:
     return local_datetime(milliseconds).strftime("%a %b %d %H:%M:%S %Z %Y")
-
-
-def format_time(milliseconds: int) -> str:
-    """Format a point in time in the local time zone: ``2026-01-31 14:05:09``."""
-    return local_datetime(milliseconds).strftime("%Y-%m-%d %H:%M:%S")
-
-
-def format_age(milliseconds: int) -> str:
-    """Format an age with at most two units: ``7s``, ``3m05s``, ``2h30m``, ``4d01h``. A negative age, which
-    clock skew can cause, counts as 0."""
-    seconds = max(0, milliseconds) // 1000
-    if seconds < 60:
-        return f"{seconds}s"
-    if seconds < 3600:
-        return f"{seconds // 60}m{seconds % 60:02}s"
-    if seconds < 86400:
-        return f"{seconds // 3600}h{seconds % 3600 // 60:02}m"
-    return f"{seconds // 86400}d{seconds % 86400 // 3600:02}h"

@@ -21,6 +21,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple
 
 from coord import Stat
+from coord.internal.formatting import format_age, format_time
 from coord.recipes.base.contender_names import (
     CURATOR,
     KAZOO,
@@ -33,7 +34,7 @@ from coord.recipes.base.grant import REVOKE
 from coord.recipes.base.participants import member_name
 from coord.recipes.queues.layout import ENTRIES, TAKEN, is_curator_entry, unclaimed_entries
 from coord.recipes.semaphore.layout import semaphore_paths
-from coord.tools.formats import format_age, format_time, printable
+from coord.tools.formats import printable
 from coord.tools.results import data_json, long_json
 from coord.wire.records import in_hex
 

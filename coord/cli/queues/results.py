@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from coord.internal.formatting import format_age
 from coord.recipes import PendingItem, QueueStatus
-from coord.tools.formats import format_age, printable
+from coord.tools.formats import printable
 from coord.tools.results import data_json
 from coord.wire.records import in_hex
 

@@ -8,36 +8,101 @@ on a class also applies to its subclasses, unless its docstring says otherwise.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., Any])
+V = TypeVar("V")
 
 
-def returns_grant(method: F) -> F:
-    """Mark a method whose context manager always yields a grant (such as a held lock), or a tuple of grants.
+class Marker(Generic[V]):
+    """An attribute of functions or classes. An unmarked one has the value `default`."""
 
-    In `coord.blocking`, the method acquires immediately, and its class gets a `release` method.
-    """
-    vars(method)["_returns_grant"] = True
-    return method
+    def __init__(self, attribute: str, default: V) -> None:
+        self._attribute = attribute
+        self._default = default
 
+    def mark(self, target: F, value: V) -> F:
+        setattr(target, self._attribute, value)
+        return target
 
-def is_grant_method(method: object) -> bool:
-    return hasattr(method, "_returns_grant")
+    def of(self, target: object) -> V:
+        return getattr(target, self._attribute, self._default)
 
-
-def threading_style(method: F) -> F:
-    """Mark a coroutine method that acquires something, and has the parameters `wait` and `timeout`.
-
-    In `coord.blocking`, the method also accepts the arguments of `threading.Lock.acquire`.
-    """
-    vars(method)["_threading_style"] = True
-    return method
+    def declared_by(self, cls: type) -> V:
+        """Like `of`, but ignore the base classes."""
+        value: V = vars(cls).get(self._attribute, self._default)
+        return value
 
 
-def has_threading_style(method: object) -> bool:
-    return hasattr(method, "_threading_style")
+class Flag(Marker[bool]):
+    """A marker without arguments, which is its own decorator."""
+
+    def __init__(self, attribute: str) -> None:
+        super().__init__(attribute, False)
+
+    def __call__(self, target: F) -> F:
+        return self.mark(target, True)
+
+
+returns_grant: Final = Flag("_returns_grant")
+"""Marks a method whose context manager always yields a grant (such as a held lock), or a tuple of grants.
+
+In `coord.blocking`, the method acquires immediately, and its class gets a `release` method.
+"""
+
+threading_style: Final = Flag("_threading_style")
+"""Marks a coroutine method that acquires something, and has the parameters `wait` and `timeout`.
+
+In `coord.blocking`, the method also accepts the arguments of `threading.Lock.acquire`.
+"""
+
+thread_safe: Final = Flag("_thread_safe")
+"""Marks a synchronous method, or the getter of a property, that any thread may call.
+
+The bridge runs it in the caller's thread, so that an event loop does not wait for a busy trio thread.
+"""
+
+can_be_lost: Final = Flag("_can_be_lost")
+"""Marks a class that has a thread-safe property `lost`, and a method `ensure` that raises if it is true.
+
+If a block yields an instance that is lost before the caller resumes, the bridge raises that error instead
+of starting the body. In `coord.blocking`, repeated checks need no switch to the trio thread.
+"""
+
+holds_grant: Final = Flag("_holds_grant")
+"""Marks a context manager that holds a grant, and cancels its block if the grant is lost.
+
+`coord.aio` refuses to enter it in a separate task, because the cancellation would not reach the body.
+"""
+
+delivers_results_first: Final = Flag("_delivers_results_first")
+"""Marks a grant whose loss can follow at once on a call that has succeeded.
+
+In `coord.aio`, the block's task gets the result of that call before it is cancelled.
+"""
+
+outlasts_stop_requests: Final = Flag("_outlasts_stop_requests")
+"""Marks the class of a callback's argument that has the property `lost`.
+
+In `coord.blocking`, the callback can still make calls after a request to stop, unless that argument is lost.
+"""
+
+ignores_stop_requests: Final = Flag("_ignores_stop_requests")
+"""Marks a context manager that a callback in `coord.blocking` can enter even if it was asked to stop."""
+
+thread_safe_constructor: Final = Flag("_thread_safe_constructor")
+"""Marks a recipe that programs construct for each use, and whose constructor only validates and stores its
+arguments.
+
+The bridge runs the constructor in the caller's thread, which saves a thread switch. This does not apply
+to subclasses, whose constructors may do more.
+"""
+
+ASYNC_CALLBACKS: Final = Marker[frozenset[str]]("_async_callbacks", frozenset())
+WHY_NOT_PICKLABLE: Final = Marker("_why_not_picklable", "")
+REMEMBERED_ATTRIBUTES: Final = Marker[tuple[str, ...] | None]("_remembered_attributes", None)
+_INTERNAL_MEMBERS: Final = Marker[frozenset[str]]("_internal_members", frozenset())
 
 
 def async_callbacks(*parameters: str) -> Callable[[F], F]:
@@ -46,29 +111,34 @@ def async_callbacks(*parameters: str) -> Callable[[F], F]:
     The bridge runs such a function in its own thread, or in the caller's event loop. It calls any other
     function in the trio thread.
     """
-
-    def mark(method: F) -> F:
-        vars(method)["_async_callbacks"] = frozenset(parameters)
-        return method
-
-    return mark
+    return lambda method: ASYNC_CALLBACKS.mark(method, frozenset(parameters))
 
 
-def async_callbacks_of(method: object) -> frozenset[str]:
-    return getattr(method, "_async_callbacks", frozenset())
+def not_picklable(reason: str) -> Callable[[C], C]:
+    """Mark a recipe whose copy would be wrong, although its client can be pickled. `reason` says why."""
+    return lambda cls: WHY_NOT_PICKLABLE.mark(cls, reason)
 
 
-def thread_safe(method: F) -> F:
-    """Mark a synchronous method, or the getter of a property, that any thread may call.
+def remembers_calls(*attributes: str) -> Callable[[C], C]:
+    """Mark a recipe that learns from its calls. Its equal copies in one process share `attributes`, or the
+    whole object if none is given.
 
-    The bridge runs it in the caller's thread, so that an event loop does not wait for a busy trio thread.
+    This does not apply to subclasses, whose further state and arguments are unknown.
     """
-    vars(method)["_thread_safe"] = True
-    return method
+    return lambda cls: REMEMBERED_ATTRIBUTES.mark(cls, attributes)
 
 
-def is_thread_safe(method: object) -> bool:
-    return hasattr(method, "_thread_safe")
+def internal_members(*names: str) -> Callable[[C], C]:
+    """Mark the methods, properties and attributes of a class that are public only for other modules of coord.
+
+    The proxies of the class and of its subclasses hide them.
+    """
+    return lambda cls: _INTERNAL_MEMBERS.mark(cls, frozenset(names))
+
+
+def internal_members_of(cls: type) -> frozenset[str]:
+    """Return the names that are marked with `internal_members` on `cls` or on a base class."""
+    return frozenset(name for base in cls.__mro__ for name in _INTERNAL_MEMBERS.declared_by(base))
 
 
 if TYPE_CHECKING:
@@ -91,121 +161,3 @@ else:
 
         def __delete__(self, instance: Any) -> None:
             instance.__dict__.pop(self.fget.__name__, None)
-
-
-def internal_members(*names: str) -> Callable[[C], C]:
-    """Mark the methods, properties and attributes of a class that are public only for other modules of coord.
-
-    The proxies of the class and of its subclasses hide them.
-    """
-    return lambda cls: _mark_class(cls, "_internal_members", frozenset(names))
-
-
-def internal_members_of(cls: type) -> frozenset[str]:
-    """Return the names that are marked with `internal_members` on `cls` or on a base class."""
-    return frozenset(name for base in cls.__mro__ for name in vars(base).get("_internal_members", ()))
-
-
-def can_be_lost(cls: C) -> C:
-    """Mark a class that has a thread-safe property `lost`, and a method `ensure` that raises if it is true.
-
-    If a block yields an instance that is lost before the caller resumes, the bridge raises that error instead
-    of starting the body. In `coord.blocking`, repeated checks need no switch to the trio thread.
-    """
-    return _mark_class(cls, "_can_be_lost")
-
-
-def is_losable(value: object) -> bool:
-    return hasattr(type(value), "_can_be_lost")
-
-
-def is_marked_losable(cls: type) -> bool:
-    """Whether the class itself, and not only a base class, has the marker `can_be_lost`."""
-    return "_can_be_lost" in vars(cls)
-
-
-def holds_grant(cls: C) -> C:
-    """Mark a context manager that holds a grant, and cancels its block if the grant is lost.
-
-    `coord.aio` refuses to enter it in a separate task, because the cancellation would not reach the body.
-    """
-    return _mark_class(cls, "_holds_grant")
-
-
-def is_grant_holder(value: object) -> bool:
-    return hasattr(type(value), "_holds_grant")
-
-
-def delivers_results_first(cls: C) -> C:
-    """Mark a grant whose loss can follow at once on a call that has succeeded.
-
-    In `coord.aio`, the block's task gets the result of that call before it is cancelled.
-    """
-    return _mark_class(cls, "_delivers_results_first")
-
-
-def has_results_to_deliver(value: object) -> bool:
-    return hasattr(type(value), "_delivers_results_first")
-
-
-def job_run(cls: C) -> C:
-    """Mark the class of the argument that a scheduled job receives. It must have the property `lost`.
-
-    In `coord.blocking`, the job can still make calls after a request to stop, unless its run is lost.
-    """
-    return _mark_class(cls, "_job_run")
-
-
-def is_job_run(value: object) -> bool:
-    return hasattr(type(value), "_job_run")
-
-
-def ignores_stop_requests(cls: C) -> C:
-    """Mark a context manager that a callback in `coord.blocking` can enter even if it was asked to stop."""
-    return _mark_class(cls, "_ignores_stop_requests")
-
-
-def is_stoppable(value: object) -> bool:
-    return not hasattr(type(value), "_ignores_stop_requests")
-
-
-def thread_safe_constructor(cls: C) -> C:
-    """Mark a recipe that programs construct for each use, and whose constructor only validates and stores its
-    arguments.
-
-    The bridge runs the constructor in the caller's thread, which saves a thread switch. This does not apply
-    to subclasses, whose constructors may do more.
-    """
-    return _mark_class(cls, "_thread_safe_constructor")
-
-
-def has_thread_safe_constructor(cls: type) -> bool:
-    return "_thread_safe_constructor" in vars(cls)
-
-
-def not_picklable(reason: str) -> Callable[[C], C]:
-    """Mark a recipe whose copy would be wrong, although its client can be pickled. `reason` says why."""
-    return lambda cls: _mark_class(cls, "_why_not_picklable", reason)
-
-
-def why_not_picklable(cls: type) -> str:
-    return getattr(cls, "_why_not_picklable", "")
-
-
-def remembers_calls(*attributes: str) -> Callable[[C], C]:
-    """Mark a recipe that learns from its calls. Its equal copies in one process share `attributes`, or the
-    whole object if none is given.
-
-    This does not apply to subclasses, whose further state and arguments are unknown.
-    """
-    return lambda cls: _mark_class(cls, "_remembered_attributes", attributes)
-
-
-def remembered_attributes_of(cls: type) -> tuple[str, ...] | None:
-    """Return the arguments of `remembers_calls`, or None if the class does not have that marker."""
-    return vars(cls).get("_remembered_attributes")
-
-
-def _mark_class(cls: C, attribute: str, value: object = True) -> C:
-    type.__setattr__(cls, attribute, value)
-    return cls

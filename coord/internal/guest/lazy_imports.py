@@ -3,9 +3,6 @@
 A forked child has only the thread that called `os.fork`. An import that another thread had begun would never
 finish there, and the child would wait for it forever. A fork therefore waits for the calls of this module.
 Each imported module has its own lock, so that the trio thread never waits for an unrelated import.
-
-Under ``-X lazy_imports=all``, an import statement runs when its name is first used, in any thread. This
-module therefore also runs those of the client, the recipes and trio, while a fork has to wait.
 """
 
 from __future__ import annotations
@@ -13,7 +10,6 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from importlib import import_module
 from threading import RLock
 from types import ModuleType
@@ -27,13 +23,6 @@ _locks: Final[dict[str, RLock]] = {}
 _table_lock = RLock()
 """Keeps `_locks` unchanged during a fork."""
 
-_CLIENT_PACKAGES: Final = (
-    *(f"coord.{name}." for name in ("bridge", "client", "internal", "recipes", "security", "wire")),
-    "trio.",
-)
-_resolved: Final[set[str]] = set()
-"""The modules that have no lazy imports left."""
-
 
 def import_on_first_use(name: str) -> ModuleType:
     """Import the module `name`. An import statement may follow, so that type checkers see its names.
@@ -45,18 +34,9 @@ def import_on_first_use(name: str) -> ModuleType:
 
 def _import_completely(name: str) -> ModuleType:
     module = import_module(name)
-    is_lazy = sys.version_info >= (3, 15) and sys.get_lazy_imports() == "all"
-    while is_lazy and (unresolved := _unresolved_modules()):
-        for other in unresolved:
-            for attribute in list(vars(import_module(other))):
-                with suppress(ImportError):  # trio has names that exist only on other systems
-                    getattr(sys.modules[other], attribute)
-            _resolved.add(other)
+    if sys.version_info >= (3, 15) and sys.get_lazy_imports() == "all":
+        import_module("coord.internal.guest.lazy_statements").resolve_all()
     return module
-
-
-def _unresolved_modules() -> list[str]:
-    return [name for name in list(sys.modules) if name.startswith(_CLIENT_PACKAGES) and name not in _resolved]
 
 
 def call_between_forks(lock_name: str, fn: Callable[..., T], *args: object) -> T:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from coord import Stat
+from coord.internal.formatting import format_age
 from coord.recipes import KAZOO, KAZOO_SHALLOW, BrokerRegistry
 from coord.recipes.kafka.admin.inspection import Inspector
 from coord.recipes.kafka.records import BROKERS, CONTROLLER, TOPICS
@@ -16,7 +17,7 @@ from coord.recipes.partitioner import PARTY
 from coord.recipes.party.discovery import BadInstance, ServiceInstance, decode_instance
 from coord.recipes.party.layout import could_be_member, member_of
 from coord.tools.brokers import read_controller_epoch
-from coord.tools.formats import counted, format_age
+from coord.tools.formats import counted
 from coord.tools.lock_search import read_ephemeral_children
 from coord.tools.recipe_search import Finder, ZnodeReader
 from coord.tools.status.report import StatusLine, command_line, first_of

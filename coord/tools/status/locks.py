@@ -8,12 +8,13 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
+from coord.internal.formatting import format_age, format_time
 from coord.recipes import CURATOR_LATCH, KAZOO, Kind
 from coord.recipes.base.contender_names import parse_contender
 from coord.recipes.lease import HOLDER, decode_lease
 from coord.recipes.rates.permit_log import STATE, WAITERS, Usage, usage_of
 from coord.recipes.semaphore.layout import semaphore_paths
-from coord.tools.formats import counted, format_age, format_time
+from coord.tools.formats import counted
 from coord.tools.lock_search import LOCKS
 from coord.tools.lock_status import LockStatus
 from coord.tools.recipe_search import Finder, ZnodeReader

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from coord.client.compound_operations import filter_persistent
+from coord.internal.formatting import format_age
 from coord.recipes import CURATOR, KAZOO, QueueStatus
 from coord.recipes.queues.layout import (
     DEAD_LETTERS,
@@ -20,7 +21,6 @@ from coord.recipes.queues.layout import (
     queue_layout,
 )
 from coord.recipes.queues.status import children_of, read_status
-from coord.tools.formats import format_age
 from coord.tools.lock_status import curator_queue_command
 from coord.tools.recipe_search import SAMPLE_SIZE, Finder, ZnodeReader
 from coord.tools.status.report import StatusLine, command_line

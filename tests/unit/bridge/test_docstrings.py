@@ -13,7 +13,7 @@ import coord
 import recipes
 from coord import aio, blocking
 from coord.bridge import docstrings
-from coord.internal.api.proxy_markers import is_grant_method
+from coord.internal.api.proxy_markers import returns_grant
 
 TRUE_IN_THREADS = (
     "A timeout or a cancellation withdraws the request.",
@@ -77,7 +77,7 @@ def test_the_api_for_asyncio_does_not_speak_of_trio() -> None:
 @pytest.mark.slow
 def test_only_a_method_with_wait_says_that_it_returns_a_falsy_value() -> None:
     in_threads = texts(blocking)
-    methods = {name: value for name, value in documented(recipes) if is_grant_method(value)}
+    methods = {name: value for name, value in documented(recipes) if returns_grant.of(value)}
     names = [name for name, method in methods.items() if "wait" in inspect.signature(method).parameters]
     assert "Lock.acquire" in names
     assert [name for name in methods if "falsy" in in_threads[name]] == names

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from coord import Stat
-from coord.tools.formats import format_age
+from coord.internal.formatting import format_age
 from coord.tools.lock_status import ContenderStatus, lock_paths, ordered_queue
 
 GUID = "c04e2b1c5b0d4a7d8f6e1a2b3c4d5e6f"

@@ -28,6 +28,17 @@ END = "<!-- End of the generated text -->\n"
 STATIC_HELP = Path(static_help.__file__)
 HELP_BEGIN = 'HELP: Final = f"""\\\n'
 HELP_END = "{_INDENTED}"
+MODELS = {
+    "elect": "lock",
+    "once": "lock",
+    "config": "get",
+    "ls": "get",
+    "stat": "get",
+    "salvage": "restore",
+}
+"""For a command, the other command whose section has the text that they share."""
+OPTION = re.compile(r"^  (-\S+(?: \S+)*)(.*(?:\n {4,}\S.*)*)\n?", re.MULTILINE)
+"""An entry in a list of options. The groups are the option with its argument, and its description."""
 
 
 def main_help() -> str:
@@ -49,11 +60,59 @@ def commands() -> str:
     sections = []
     for name in ["", *sorted(cli.all_commands())]:
         title = f"coord {name}".strip()
-        subcommands = getattr(cli.commands.get(name), "commands", ())
-        texts = [_help_of(name), *(_help_of(f"{name} {subcommand}") for subcommand in subcommands)]
         sections.append(f"## `{title}`")
-        sections += [f"```text\n{text}\n```" for text in texts]
+        sections += _blocks_of(name)
     return "\n\n".join(sections)
+
+
+def _blocks_of(command: str) -> list[str]:
+    """Return the Markdown for a command and its subcommands, which gives a shared description only once."""
+    text = _help_of(command)
+    if model := MODELS.get(command):
+        text, shared = without_shared_text(text, _help_of(model))
+        sharing = f"`coord {command}` shares {_listed(shared)} with [`coord {model}`](#coord-{model})."
+        return [_fenced(text), sharing]
+    subcommands = getattr(cli.commands.get(command), "commands", ())
+    if not subcommands:
+        return [_fenced(text)]
+    blocks = [_fenced(text.partition("\n\nCommands:")[0])]
+    inherited = _options_of(text)
+    blocks.append(f"Every subcommand also accepts {_listed([f'`{option}`' for option in inherited])}.")
+    for subcommand in subcommands:
+        own_text, shared = without_shared_text(_help_of(f"{command} {subcommand}"), text)
+        if len(shared) != len(inherited):
+            raise ValueError(f"expected {subcommand} to have the options of {command}, got {shared}")
+        blocks.append(_fenced(own_text))
+    return blocks
+
+
+def without_shared_text(text: str, model: str) -> tuple[str, list[str]]:
+    """Return `text` without the options and exit codes that equal those of `model`, and their names."""
+    shared = []
+    descriptions = _options_of(model)
+    for entry in OPTION.finditer(text):
+        if descriptions.get(entry[1]) == entry[2].split():
+            text = text.replace(entry[0], "")
+            shared.append(f"`{entry[1]}`")
+    rest, heading, codes = text.partition("\n\n  Exit codes")
+    if heading and model.endswith(heading + codes):
+        text = rest
+        shared.append("its exit codes")
+    return _without_empty_options(text.rstrip()), shared
+
+
+def _options_of(text: str) -> dict[str, list[str]]:
+    """Return the words of each option's description, whose wrapping differs between commands."""
+    return {option: description.split() for option, description in OPTION.findall(text)}
+
+
+def _listed(names: list[str]) -> str:
+    *others, last = names
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def _fenced(text: str) -> str:
+    return f"```text\n{text}\n```"
 
 
 def _help_of(command: str) -> str:
@@ -65,12 +124,16 @@ def _help_of(command: str) -> str:
     with patch.dict(os.environ, environment), redirect_stdout(out), suppress(SystemExit):
         main([*command.split(), "--help"])
     text = "\n".join(line.rstrip() for line in out.getvalue().rstrip().splitlines())
-    return _with_short_usage(_without_help_option(text))
+    return _with_short_usage(_without_empty_options(_without_help_option(text)))
 
 
 def _without_help_option(text: str) -> str:
-    """Remove the line for ``--help``, which every command has, and its heading if no other option follows."""
-    text = re.sub(r"\n  -h, --help +show this (?:help )?message and exit\.?", "", text, flags=re.IGNORECASE)
+    """Remove the line for ``--help``, which every command has."""
+    return re.sub(r"\n  -h, --help +show this (?:help )?message and exit\.?", "", text, flags=re.IGNORECASE)
+
+
+def _without_empty_options(text: str) -> str:
+    """Remove the heading of the options if no option follows."""
     return re.sub(r"\n\n[Oo]ptions:(?=\n\n|\Z)", "", text)
 
 

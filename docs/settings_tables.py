@@ -18,7 +18,7 @@ from coord.config import Config, settings
 from coord.config.keys import KEYS, NOTED, NUMBERED, Key
 from coord.config.loading import FILE_DEFAULTS
 from coord.config.values import InvalidValue
-from coord.config.zookeeper_keys import FULFILLED, UNENFORCED, UNNEEDED, UNNEEDED_PREFIXES, WITHOUT_EFFECT
+from coord.config.zookeeper_keys import FULFILLED, UNENFORCED, UNNEEDED, UNNEEDED_PREFIXES
 
 ELSEWHERE = {
     "dynamic_config_file": "Another file with the server lines, as ZooKeeper 3.5 and later write it",
@@ -39,15 +39,17 @@ def supported_keys() -> str:
 
 
 def other_keys() -> str:
-    """Return the table of ZooKeeper's keys that have no effect in coord."""
-    rows = [(f"`{key}`", f"{why}; see below") for key, why in WITHOUT_EFFECT.items()]
-    rows += [(f"`{key}`", f"a warning: {what}{_accepted_values(key)}") for key, what in UNENFORCED.items()]
+    """Return the table of ZooKeeper's keys that have no effect in coord.
+
+    The page's own tables explain the authentication keys of `WITHOUT_EFFECT`.
+    """
+    rows = [(f"`{key}`", f"a warning: {what}", _accepted_values(key)) for key, what in UNENFORCED.items()]
     quiet = [key for key in FULFILLED if key not in UNENFORCED]
-    rows += [(f"`{key}`", f"noted, without effect{_accepted_values(key)}") for key in quiet]
+    rows += [(f"`{key}`", "noted, without effect", _accepted_values(key)) for key in quiet]
     unneeded = UNNEEDED | {f"{prefix}*" for prefix in UNNEEDED_PREFIXES}
     rest = sorted(unneeded - set(quiet), key=lambda key: (key.lower(), key))
-    rows.append((", ".join(f"`{key}`" for key in rest), "noted, without effect"))
-    return _table(("Key", "What coord does"), rows)
+    rows.append((", ".join(f"`{key}`" for key in rest), "noted, without effect", ""))
+    return _table(("Key", "What coord does", "Values that cause no message"), rows)
 
 
 def _table(head: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> str:
@@ -56,7 +58,7 @@ def _table(head: tuple[str, ...], rows: Sequence[tuple[str, ...]]) -> str:
 
 def _accepted_values(key: str) -> str:
     values = sorted(FULFILLED.get(key, frozenset()) - {""})
-    return f"; fine with `{'` or `'.join(values)}`, which is what coord does" if values else ""
+    return ", ".join(f"`{value}`" for value in values)
 
 
 def _row(name: str, key: Key, meanings: dict[str, str]) -> tuple[str, ...]:

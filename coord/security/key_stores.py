@@ -25,9 +25,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from coord.errors import ConfigError, how_to_install
 from coord.internal.patterns import repeated
 from coord.internal.user_files.text_files import SAVE_AS_UTF_8, decode_text, is_utf_16
-from coord.internal.user_files.unreadable_files import describe_unreadable
-from coord.internal.user_files.whole_files import read_whole
-from coord.limits import CONFIG_FILE_BYTES_MAX
+from coord.internal.user_files.unreadable_files import read_config_file
 from coord.security.certificates import (
     der_sequence,
     format_distinguished_name,
@@ -84,7 +82,7 @@ def as_pem(store: Store) -> Iterator[PemFiles]:
 
     A key that is written to a temporary file is encrypted with a random password.
     """
-    data = _read(store.file)
+    data = read_config_file(store.file)
     if _kind_in(data, store.file) is StoreKind.PEM:
         yield _checked_pem(data, store)
         return
@@ -99,7 +97,7 @@ def as_pem(store: Store) -> Iterator[PemFiles]:
 
 def certificate_chain(store: Store) -> list[bytes]:
     """Return the certificate of the store's key and those of its CAs, in DER."""
-    data = _read(store.file)
+    data = read_config_file(store.file)
     if _kind_in(data, store.file) is StoreKind.PEM:
         return _certificates(data, store.file)
     return list(_contents(data, store).chain)
@@ -107,7 +105,7 @@ def certificate_chain(store: Store) -> list[bytes]:
 
 def trusted_certificates(store: Store) -> list[bytes]:
     """Return the certificates of a trust store, in DER. There is at least one."""
-    data = _read(store.file)
+    data = read_config_file(store.file)
     if is_certificate(data):
         return [data]
     if _kind_in(data, store.file) is StoreKind.PEM:
@@ -121,7 +119,7 @@ def trusted_certificates(store: Store) -> list[bytes]:
 
 
 def has_private_key(store: Store) -> bool:
-    data = _read(store.file)
+    data = read_config_file(store.file)
     if is_certificate(data):
         return False
     if _kind_in(data, store.file) is StoreKind.PEM:
@@ -146,7 +144,7 @@ def revokes_any(store: Store) -> bool:
 def revocation_lists_of(store: Store) -> list[bytes]:
     """Return the store's revocation lists in DER. A damaged one may be returned as empty bytes."""
     lists = []
-    for label, body in _blocks(_read(store.file)):
+    for label, body in _blocks(read_config_file(store.file)):
         if label == _REVOKED:
             try:
                 lists.append(a2b_base64(body))
@@ -156,13 +154,6 @@ def revocation_lists_of(store: Store) -> list[bytes]:
 
 
 # -- files --------------------------------------------------------------------------------------------
-
-
-def _read(file: Path) -> bytes:
-    try:
-        return read_whole(file, CONFIG_FILE_BYTES_MAX)
-    except OSError as error:
-        raise ConfigError(describe_unreadable(file, error)) from None
 
 
 @contextmanager
@@ -182,7 +173,7 @@ def _password(store: Store) -> str:
     if store.password_file is None:
         return store.password
     try:
-        text = decode_text(_read(store.password_file), str(store.password_file))
+        text = decode_text(read_config_file(store.password_file), str(store.password_file))
         text.encode()
     except UnicodeEncodeError:
         raise ConfigError(f"{store.password_file}: the password is not valid UTF-8") from None
@@ -234,7 +225,7 @@ def _checked_pem(data: bytes, store: Store) -> PemFiles:
     if not certificates:
         raise ConfigError(f"{store.file}: has no certificate")
     key_file = store.key_file or store.file
-    key_data = _read(key_file) if store.key_file else data
+    key_data = read_config_file(key_file) if store.key_file else data
     for file, content in (store.file, data), (key_file, key_data):
         if joined := _JOINED.search(content):
             line = content.count(b"\n", 0, joined.start()) + 1

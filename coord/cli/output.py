@@ -22,6 +22,7 @@ import click
 import trio
 
 from coord import Watch
+from coord.__main__ import discard_stream
 from coord.tools.command_io import Advance
 from coord.tools.results import (
     EventResult,
@@ -228,10 +229,10 @@ def write_bytes(data: bytes) -> None:
         while rest:
             rest = rest[write(rest) or 0 :]
     except BrokenPipeError:
-        _discard(sys.stdout)
+        discard_stream(sys.stdout)
         raise OutputClosed from None
     except OSError as error:
-        _discard(sys.stdout)
+        discard_stream(sys.stdout)
         raise OutputFailed(f"cannot write the output: {error.strerror}") from None
 
 
@@ -250,9 +251,4 @@ def _print_remark(text: str | bytes) -> None:
     try:
         click.echo(text, nl=False, err=True)
     except OSError:
-        _discard(sys.stderr)
-
-
-def _discard(stream: TextIO) -> None:
-    """Redirect the stream to /dev/null, so that the interpreter's final flush does not fail."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
+        discard_stream(sys.stderr)

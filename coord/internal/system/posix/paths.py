@@ -68,13 +68,10 @@ def check_owner(data_dir: str) -> None:
 
 
 def _user_name(user: int) -> str:
-    import_on_first_use("pwd")  # few programs need it, and some builds of Python lack it
-    import pwd
+    import_on_first_use("coord.internal.system.posix.permissions")  # few programs need it, and it needs pwd
+    from coord.internal.system.posix.permissions import name_of
 
-    try:
-        return pwd.getpwuid(user).pw_name
-    except KeyError:  # as in many containers
-        return f"user {user}"
+    return name_of(user, prefix="user ")
 
 
 def make_private_directory(path: str) -> None:

@@ -108,13 +108,13 @@ def describe_wrong_owner(path: Path) -> str:
     if owner == current:
         return ""
     message = (
-        f"{existing} belongs to {_name_of(owner)}, but must belong to {_name_of(current)}, the user "
+        f"{existing} belongs to {name_of(owner)}, but must belong to {name_of(current)}, the user "
         "that runs this process"
     )
     if existing != path:
         return message
     directory = existing if os.path.isdir(existing) else existing.parent
-    return f"{message}: {shlex.join(['chown', '-R', f'{_name_of(current)}:', str(directory)])}"
+    return f"{message}: {shlex.join(['chown', '-R', f'{name_of(current)}:', str(directory)])}"
 
 
 def describe_denied_read(path: Path) -> str:
@@ -128,8 +128,8 @@ def describe_denied_read(path: Path) -> str:
         status = obstacle.stat()
     except OSError:
         return ""
-    user = _name_of(os.geteuid())
-    owner = _name_of(status.st_uid)
+    user = name_of(os.geteuid())
+    owner = name_of(status.st_uid)
     facts = f"belongs to {owner} and has mode {stat.S_IMODE(status.st_mode):03o}"
     if obstacle != target:
         return (
@@ -154,8 +154,9 @@ def user_name() -> str:
         return str(os.getuid())
 
 
-def _name_of(user: int) -> str:
+def name_of(user: int, prefix: str = "") -> str:
+    """Return the name of the user with this id. If there is none, return the id after `prefix`."""
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:  # as in many containers
-        return str(user)
+        return f"{prefix}{user}"

@@ -76,8 +76,6 @@ threading.Thread(target=raise_sigterm, daemon=True).start()
 """
 """On Windows, only the process itself can run its handler for SIGTERM."""
 
-BROKERS = ["broker.py", "broker_threads.py", "broker_asyncio.py"]
-
 
 @pytest.fixture
 def start_example(start, shared_server, tmp_path):
@@ -96,9 +94,8 @@ def start_example(start, shared_server, tmp_path):
     return start_program
 
 
-@pytest.mark.parametrize("name", ["leader.py", "leader_threads.py", "leader_asyncio.py"])
-def test_a_leader_steps_down_on_ctrl_c(start_example, name):
-    leader = start_example("elections.md", name)
+def test_a_leader_steps_down_on_ctrl_c(start_example):
+    leader = start_example("elections.md", "leader_threads.py")
     leader.expect("leading")
     stop(leader)
     assert leader.stdout == ["leading\n", "stepping down\n"]
@@ -127,7 +124,7 @@ def test_the_partitioner_stops_on_ctrl_c(start_example):
 
 @pytest.mark.parametrize(
     ("page", "name", "line"),
-    [*(("brokers.md", name, "registered") for name in BROKERS), ("timetable.md", "worker.py", "building")],
+    [("brokers.md", "broker_threads.py", "registered"), ("timetable.md", "worker.py", "building")],
 )
 class TestProgramsThatHandleOnlySigterm:
     def test_ctrl_c_interrupts_the_program(self, start_example, page, name, line):

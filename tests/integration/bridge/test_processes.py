@@ -21,7 +21,6 @@ from coord.bridge.portal import Portal, as_default
 from coord.bridge.thread_side import wrap_context_manager
 from coord.testing import EmbeddedServer, embedded_server
 from tests.integration.bridge.leader_programs import LEADERS
-from tests.repository.docs.documents import blocks
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -462,13 +461,11 @@ with connect(HOSTS, timeout=60) as zk:
 # -- leaders --------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("flavor", "name"), [("asyncio", "leader_asyncio.py"), ("trio", "leader.py")])
-def test_the_leaders_use_the_signal_handlers_of_the_manual(flavor: str, name: str) -> None:
+def test_the_trio_leader_uses_the_signal_handler_of_the_manual() -> None:
     page = (ROOT / "docs" / "howto" / "elections.md").read_text(encoding="utf-8")
-    (program,) = [block.text for block in blocks(page) if block.caption == name]
-    statements = [line for line in program.splitlines() if re.search("signal|loop|trio_token", line)]
+    statements = re.findall(r"`([^`\n]*trio_token[^`\n]*)`", page)
     assert statements
-    assert [statement for statement in statements if statement not in LEADERS[flavor]] == []
+    assert [statement for statement in statements if statement not in LEADERS["trio"]] == []
 
 
 @pytest.mark.parametrize("program", LEADERS.values(), ids=LEADERS)

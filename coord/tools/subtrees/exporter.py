@@ -72,10 +72,10 @@ class Exporter:
                 znodes = await mark_sequential(self._zk, await self._read(acls, batch), path)
                 for znode in znodes:
                     chunk += self.writer.znode(znode)
+                    advance(1)
                     if len(chunk) > CHUNK_BYTES:
                         await write(chunk)
                         chunk = b""
-                advance(len(znodes))
         await write(chunk + self.writer.end())
 
     def _is_exported(self, path: str, root: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 
 import pytest
 import trio
@@ -59,13 +60,17 @@ async def test_the_round_trips_of_a_command(autojump_clock, subtrees, limit, sha
 
 
 async def test_an_export_reads_large_znodes_after_small_ones_in_small_batches(autojump_clock):
-    batches = []
+    counts_by_time = Counter()
+
+    def advance(count):
+        counts_by_time[trio.current_time()] += count
+
     async with distant_clients(1, ROUND_TRIP) as (zk,):
         await create_all(zk, ["/a", *(f"/a/{number:03}" for number in range(500))])
         for number in range(40):
             await zk.create(f"/a/large{number}", bytes(500_000))
-        await Exporter(zk, Writer("cbor", "/a"), with_ephemerals=False).run("/a", discard, batches.append)
-    assert batches == [516, 15, 10]
+        await Exporter(zk, Writer("cbor", "/a"), with_ephemerals=False).run("/a", discard, advance)
+    assert list(counts_by_time.values()) == [516, 15, 10]
 
 
 @pytest.mark.parametrize("is_recreated", [False, True])

@@ -384,11 +384,11 @@ async def test_jobs_explains_that_the_root_has_none(zk):
 
 @pytest.mark.parametrize("layout", [KAZOO, KAZOO_SHALLOW])
 async def test_a_party_counts_its_members(zk, layout):
-    party = Party(zk, "/work/party", layout=layout)
+    party = Party(zk, "/shards/party", layout=layout)
     async with party.join("ann"), party.join("bob", name="bob"):
         assert (await line_with(zk, "2 members")).kind == "party"
-        await assert_is_named(zk, "/work/party", "party", "/work/party")
-        await assert_is_named(zk, "/work", "party", "/work/party")
+        await assert_is_named(zk, "/shards/party", "party", "/shards/party")
+        await assert_is_named(zk, "/shards", "party", "/shards/party")
 
 
 async def test_a_party_in_the_layout_of_curator_is_not_called_free(zk):

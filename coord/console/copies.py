@@ -10,7 +10,6 @@ ACL and the same kind, so both requests can be repeated after any interruption.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -31,14 +30,13 @@ from coord.console.listings import ZnodeState, ephemerals_in, read_stats, state_
 from coord.console.streaming import Progress
 from coord.console.subtrees import check_file
 from coord.console.writes import Fields, check_not_recreated
-from coord.tools.subtrees.commands import check_deletable
+from coord.tools.subtrees.commands import check_deletable, find_all
 from coord.tools.subtrees.export_format import Writer
 from coord.tools.subtrees.exporter import Exporter, is_hidden, kind_of
 from coord.tools.subtrees.importer import ImportFile, OnConflict, import_subtree, rebased
 from coord.tools.subtrees.temporary_acls import TEMPORARY_USER, is_temporary
 from coord.tools.subtrees.walk import (
     PATHS_PER_STEP,
-    Walk,
     batches,
     batches_to_read,
     for_each,
@@ -89,7 +87,7 @@ async def copy(zk: Client, fields: Fields, progress: Progress, *, secret: bytes)
         paths = await _list_originals(zk, path, progress)
         await _check_may_delete(zk, paths)
     elif resumes:
-        paths = await _list_subtree(zk, path, progress)
+        paths = await find_all(zk, progress, path, "copy")
     if resumes:
         await _compare(zk, paths, path, target, progress, is_finished=False)
     with TemporaryDirectory(prefix="coord-") as directory:
@@ -192,21 +190,10 @@ def _temporary_entry_error(path: str) -> ApiError:
     return ApiError(403, "temporary_acl", message)
 
 
-async def _list_subtree(zk: Client, path: str, progress: Progress, limit: float = math.inf) -> list[str]:
-    """Return the paths, parents first. The list ends early once it has more than `limit` paths."""
-    walk = Walk(zk, path, "copy")
-    all_paths: list[str] = []
-    with progress.progress("finding") as advance:
-        while len(all_paths) <= limit and (paths := await walk.next()):
-            all_paths += paths
-            advance(len(paths))
-    return all_paths
-
-
 async def _list_originals(zk: Client, path: str, progress: Progress) -> list[str]:
     """List a subtree that is to be moved."""
     check_deletable(zk, path, "move")
-    originals = await _list_subtree(zk, path, progress, MOVED_MAX)
+    originals = await find_all(zk, progress, path, "copy", limit=MOVED_MAX)
     if len(originals) > MOVED_MAX:
         raise ApiError(413, "too_large", f"cannot move more than {MOVED_MAX:,} znodes; copy, then delete")
     return originals

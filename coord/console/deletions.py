@@ -8,7 +8,7 @@ ones, nothing is deleted, and the error has a new preview.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -25,6 +25,7 @@ from coord.console.listings import (
     newest_zxid,
     paths_json,
     read_stats,
+    state_of,
 )
 from coord.console.streaming import Progress
 from coord.console.writes import Fields, check_not_recreated, recreated_error
@@ -128,21 +129,17 @@ class Deletion:
 
     async def run(self, progress: Progress, label: str = "deleting") -> None:
         with progress.progress(label, len(self._listing)) as advance:
-            for batch in batches(reversed(list(self._listing)), size=self._size):
-                await self._delete_batch(batch, advance)
+            for batch in batches(reversed(list(self._listing)), size=self._request_size):
+                if await self._delete_together(batch):
+                    advance(len(batch))
+                    continue
+                for path in batch:  # delete one at a time, to find the znode that cannot be deleted
+                    await self._delete_one(path)
+                    advance(1)
 
-    def _size(self, path: str) -> int:
-        """Return the bytes that a znode adds to the transaction of its batch."""
+    def _request_size(self, path: str) -> int:
         copy = self._copies.get(path)
         return len(path) + (len(copy.path) if copy else 0)
-
-    async def _delete_batch(self, paths: Sequence[str], advance: Callable[[int], object]) -> None:
-        if await self._delete_together(paths):
-            advance(len(paths))
-            return
-        for path in paths:  # delete one at a time, to find the znode that cannot be deleted
-            await self._delete_one(path)
-            advance(1)
 
     async def _delete_together(self, paths: Sequence[str]) -> bool:
         try:
@@ -167,16 +164,13 @@ class Deletion:
     @idempotent(new_session=False)
     async def _delete_unchanged(self, paths: Sequence[str]) -> None:
         """Delete those of the znodes that still exist, in one transaction."""
-        stats = await read_stats(self._zk, paths)
-        for path, stat in stats.items():
-            listed = self._listing[path]
-            is_modified = (stat.version, stat.aversion) != (listed.version, listed.aversion)
-            if stat.czxid != listed.czxid or (is_modified and path in self._copies):
-                raise changed_error(path)
         transaction = self._zk.transaction()
-        for path in stats:
+        for path, stat in (await read_stats(self._zk, paths)).items():
+            listed = self._listing[path]
             copy = self._copies.get(path)
-            transaction.delete(path, version=self._listing[path].version if copy else -1)
+            if stat.czxid != listed.czxid or (copy and state_of(stat) != listed):
+                raise changed_error(path)
+            transaction.delete(path, version=listed.version if copy else -1)
             if copy:
                 transaction.check(copy.path, copy.version)
         await transaction.commit()

@@ -101,7 +101,8 @@ class Console:
             fields.setdefault("scheme", "digest")
             scheme = get_choice(fields, "scheme", LOGIN_SCHEMES)
             credentials = ((scheme, f"{user}:{password}"),)
-            if scheme == "sasl" or not self.clients.outage:  # no server can check a digest password
+            # A server checks only the scheme of a digest login, so that login is accepted during an outage.
+            if scheme == "sasl" or not self.clients.outage:
                 await self._check_credentials(credentials)
         except ApiError as api_error:
             return api_error.response()

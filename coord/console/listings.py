@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from coord import Client, CoordError, GetChildren, NoAuth, NoNode, Stat
+from coord import Client, CoordError, GetChildren, NoAuth, Stat
 from coord.client.compound_operations import (
     LISTS_PER_REQUEST,
     NAMES_PER_REQUEST,
@@ -19,7 +19,8 @@ from coord.client.compound_operations import (
 )
 from coord.client.protocol.requests import check_listed_paths
 from coord.tools.subtrees.exporter import kind_of
-from coord.tools.subtrees.walk import batches, for_each
+from coord.tools.subtrees.walk import batches, for_each, without_missing
+from coord.wire.paths import join
 
 PATHS_SHOWN: Final = 8
 STATS_PER_STEP: Final = 4000
@@ -95,11 +96,9 @@ async def _list_children(zk: Client, stats: Mapping[str, Stat], operation: str) 
         counts, size=counts.__getitem__, count=STATS_PER_STEP, max_bytes=NAMES_PER_REQUEST
     ):
         results = await read_many(zk, [GetChildren(path) for path in parents], batch=LISTS_PER_REQUEST)
-        for parent, names in zip(parents, results, strict=True):
-            if isinstance(names, list):
-                children += (f"{parent.rstrip('/')}/{name}" for name in sorted(names))
-            elif isinstance(names, CoordError) and not isinstance(names, NoNode):
-                raise type(names)(path=parent, operation=operation)
+        for parent, names in without_missing(parents, results, operation).items():
+            assert isinstance(names, list)
+            children += (join(parent, name) for name in sorted(names))
     check_listed_paths(zk.chroot, children, operation)
     return children
 

@@ -145,7 +145,7 @@ if TYPE_CHECKING:
     status_property = property
 else:
 
-    class status_property(property):  # noqa: N801  it is a decorator, and is named like `property`
+    class status_property(property):  # noqa: N801  # lowercase because it is a decorator, like `property`
         """A property with a plain value that any thread may read, also in a forked child.
 
         The bridge reads it without the trio thread. An assignment hides it, because programs have kept their

@@ -85,9 +85,8 @@ async def show_status(zk: Client, out: Output, path: str) -> None:
 async def find_other_use(zk: Client, path: str) -> OtherUse | None:
     """Say what uses `path`, at which no lock has a contender. Returns None if nothing is known to."""
     names = await first_names(zk, path)
-    for line in await RecipeSearch(zk, path, [SINGLE_JOB_LINES, *_COMMON_FINDERS, CLUSTER_NAMES]).nearby(
-        names
-    ):
+    search = RecipeSearch(zk, path, [SINGLE_JOB_LINES, *_COMMON_FINDERS, CLUSTER_NAMES])
+    for line in await search.nearby(names):
         if is_within(path, line.path) or (line.uses_parent and path in _parents_of(line)):
             command = command_line("status", min(path, line.path))
             sentence = f"{path} belongs to the {line.kind} {line.path}; `{command}` shows its state"

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 
 from coord import (
     OPEN_ACL,
@@ -49,7 +50,7 @@ async def delete_all(zk: Client, out: Output, path: str, *, batch: int = BATCH_S
     built-in znode.
     """
     check_deletable(zk, path, "deleteall")
-    all_paths = await _find_all(zk, out, path, "deleteall")
+    all_paths = await find_all(zk, out, path, "deleteall")
     with out.progress("deleting", len(all_paths)) as advance:
         async with Pipeline() as pipeline:
             for paths in batches(reversed(all_paths), size=len, count=batch):
@@ -70,11 +71,12 @@ def check_deletable(zk: Client, path: str, operation: str) -> None:
         raise BadArguments(f"{subject} cannot be deleted", path=path, operation=operation)
 
 
-async def _find_all(zk: Client, out: Output, path: str, operation: str) -> list[str]:
+async def find_all(zk: Client, out: Output, path: str, operation: str, *, limit: float = inf) -> list[str]:
+    """Return the subtree's paths, parents first. The list ends early once it has more than `limit` paths."""
     walk = Walk(zk, path, operation)
     all_paths: list[str] = []
     with out.progress("finding") as advance:
-        while paths := await walk.next():
+        while len(all_paths) <= limit and (paths := await walk.next()):
             all_paths += paths
             advance(len(paths))
     return all_paths
@@ -125,7 +127,7 @@ async def set_all_acls(
     nothing changes unless the ACL of `path` has this version. If `path` is the server's root and any znode
     has a custom ACL, this raises `BadArguments`, unless `force` is true.
     """
-    all_paths = await _find_all(zk, out, path, "setAcl")
+    all_paths = await find_all(zk, out, path, "setAcl")
     if path == "/" and not zk.chroot and not force:
         await _reject_custom_acls(zk, out, all_paths, acl)
     if top_version is not None:

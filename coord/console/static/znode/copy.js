@@ -29,7 +29,7 @@ export function openCopy({ path, stat }, isMove) {
         : "The whole subtree is copied with its ACLs.";
     let attempt = null; // the latest one: {target, resumes, isCopied, error}
     let unfinished = null; // the target that the dialog offers to complete
-    let movedTo = null; // the target for which an interrupted attempt may have deleted originals
+    let mayHaveDeleted = false; // whether an interrupted attempt may have deleted originals
     const dialog = openDialog(
         isMove ? "Move or rename" : "Copy",
         [
@@ -78,7 +78,7 @@ export function openCopy({ path, stat }, isMove) {
             const source = describeSource(target, isAccepted && !resumes && !isCopied);
             return [describeCount(progress, "importing", "copied"), source, finish, entries];
         }
-        movedTo = target;
+        mayHaveDeleted = true;
         return [
             `Do not delete ${target}: it has all the data, except for later changes by other clients to ${path}.`,
             describeCount(progress, DELETING, `deleted from ${path}`) ?? "Some originals may have been deleted.",
@@ -88,7 +88,7 @@ export function openCopy({ path, stat }, isMove) {
 
     /** Says where the data is, if the latest attempt has deleted nothing. Only a new, unfinished copy rules out a move. */
     function describeSource(target, isFirstCopy) {
-        if (isFirstCopy && movedTo === null)
+        if (isFirstCopy && !mayHaveDeleted)
             return `Nothing was deleted, so ${path} has all the data. The copy at ${target} may be incomplete.`;
         return (
             "This attempt has deleted nothing. " +

@@ -28,6 +28,7 @@ FEATURE_LEVELS = {
     "0.13.0": 8,
     "0.14.0": 8,
     "0.15.0": 8,
+    "0.16.0": 9,
 }
 """The highest feature level of each released version."""
 

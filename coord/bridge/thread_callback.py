@@ -263,6 +263,8 @@ class ThreadCallback(AwaitedCallback):
         """Record that the current thread has seen the request to stop."""
         in_own_thread = thread_state.callback is self
         self._period.note_seen(seen, in_own_thread=in_own_thread)
+        if seen is Seen.LOST or (seen is Seen.STOPPING and self._thread_gate.open_pieces):
+            self._is_piece_over = True  # the function may skip the rest of the piece, and then call `ensure`
         if in_own_thread and seen is Seen.STOPPING:
             self._portal.post(self._thread_gate.close)  # a loss has left the gate open
 

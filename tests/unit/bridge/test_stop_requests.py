@@ -18,6 +18,7 @@ from coord.blocking import (
     GrantLost,
     LeadershipLost,
     Lock,
+    Once,
     Timetable,
     TooSlowError,
     Topics,
@@ -211,6 +212,65 @@ def test_otherwise_ensure_raises_at_once(service, reason):
 
     assert service.run(work, grace=0 if reason == "no period" else None) == "LeadershipLost"
     assert service.warnings == []
+
+
+@pytest.mark.parametrize("check", ["ensure", "verify"])
+@pytest.mark.parametrize("piece", ["item", "turn"])
+def test_a_check_raises_once_stopping_was_true_inside_a_piece_of_work(service, piece, check):
+    once = Once(service.zk, "/job")
+
+    def work(term):
+        assert not term.stopping
+        with service.queue.take() if piece == "item" else once.turn("a"):
+            service.request()
+            getattr(term, check)()
+            service.record()
+            assert term.stopping  # the function skips the rest of its work
+            getattr(term, check)()
+
+    service.queue.put(b"invoice")
+    assert service.run(work) == "LeadershipLost"
+    assert service.zk.exists("/recorded")
+    assert service.queue.size() == 1
+    assert once.run(lambda _: "not done", "a") == "not done"
+    assert service.warnings == []
+
+
+@pytest.mark.parametrize("check", ["lost", "wait_lost"])
+def test_ensure_agrees_with_lost_in_the_period(service, check):
+    def work(term):
+        assert not term.stopping
+        service.request()
+        assert CHECKS[check](term)
+        term.ensure()
+
+    assert service.run(work) == "LeadershipLost"
+
+
+def test_an_item_of_a_leaders_queue_stays_if_it_has_seen_the_request(service):
+    def serve(term):
+        def work(item):
+            service.request()
+            assert term.lost
+            term.ensure()
+
+        service.queue.run(work)
+
+    service.queue.put(b"invoice")
+    service.run(serve)
+    assert service.queue.size() == 1
+
+
+def test_a_check_passes_after_stopping_was_true_between_two_items(service):
+    def work(term):
+        while not term.stopping:
+            with service.queue.take():
+                service.request()
+        term.ensure()
+
+    service.queue.put(b"invoice")
+    assert service.run(work) == "returned"
+    assert service.queue.size() == 0
 
 
 def test_verify_asks_the_server_in_the_period(service):

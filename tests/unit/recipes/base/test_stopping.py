@@ -10,6 +10,7 @@ import math
 from contextlib import nullcontext, suppress
 from datetime import timedelta
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -198,6 +199,155 @@ def test_by_default_a_function_that_waits_for_the_request_gets_the_period(servic
     service.assert_running()
     service.advance(1)
     service.assert_ends("cancelled", warnings=1)
+
+
+@pytest.fixture(params=["take", "Queue.run", "turn", "Once.run"])
+def piece(request, service, scene):
+    """Functions that run one piece of work and that tell whether it counts as done."""
+    path = f"{scene.root}/job"
+    once = service.build(service.api.Once, service.zk, path)
+    peer = scene.call(recipes.Once, scene.world.zk, path)
+    service.put(b"a")
+
+    async def run(work):
+        if request.param.endswith("run"):
+            call = service.queue.run if request.param == "Queue.run" else partial(once.run, name="a")
+            return await call(work)
+        async with service.queue.take() if request.param == "take" else once.turn("a") as value:
+            return await work(value)
+
+    async def is_turn_done():
+        async with peer.turn("a") as grant:
+            return grant is None
+
+    def is_done():
+        if request.param in ("take", "Queue.run"):
+            return service.drain() == {}
+        return scene.portal.call(is_turn_done)
+
+    return SimpleNamespace(run=run, is_done=is_done)
+
+
+@pytest.mark.parametrize("steps", [2, 9], ids=["short", "long"])
+def test_by_default_a_test_of_stopping_does_not_leave_a_piece_half_done(service, piece, steps):
+    async def function(grant):
+        async def work(_):
+            for step in range(steps):
+                if grant.stopping:
+                    return
+                await service.sleep(0.8)
+                service.events.append(step)
+
+        while not grant.stopping:
+            await piece.run(work)
+
+    service.start(function, grace=None)
+    service.request()
+    for seconds in (0.9, 0.9, 0.9, 0.4):
+        service.advance(seconds)
+    is_short = steps == 2
+    service.assert_ends("returned" if is_short else "cancelled", warnings=0 if is_short else 1)
+    assert service.events == ([0, 1] if is_short else [0, 1, 2])
+    assert piece.is_done() == is_short
+
+
+def test_by_default_a_first_test_of_stopping_after_the_request_does_not_end_an_item(service):
+    async def function(grant):
+        async with service.queue.take():
+            await service.sleep(1)
+            service.events.append(grant.stopping)
+
+    service.put(b"a")
+    service.start(function, grace=None)
+    service.request()
+    service.advance(1.5)
+    service.wait(lambda: service.actor.done)
+    assert service.events == [False]
+
+
+def test_by_default_a_function_that_can_see_the_request_begins_no_turn(service, scene):
+    once = service.build(service.api.Once, service.zk, f"{scene.root}/job")
+
+    async def function(grant):
+        await grant.wait_stopping()
+        async with once.turn("a"):
+            service.events.append(grant.stopping)
+
+    service.start(function, grace=None)
+    service.request()
+    service.assert_ends("cancelled")
+    assert service.events == []
+
+
+def test_by_default_a_turn_does_not_take_the_request_for_an_empty_queue(service, scene):
+    once = service.build(service.api.Once, service.zk, f"{scene.root}/job")
+
+    async def function(grant):
+        while not grant.stopping:
+            async with once.turn("a"):
+                with suppress(trio.TooSlowError):
+                    while True:
+                        await service.take(1, timeout=60)
+
+    service.put(b"a", b"b")
+    service.start(function, grace=None)
+    service.request()
+    service.advance(1.5)
+    service.assert_running()
+    service.advance(GRACE_SECONDS)
+    service.assert_ends("cancelled", warnings=1)
+    assert service.drain() == {"b": 1}
+
+
+def test_by_default_the_other_tasks_see_the_request_after_the_item(service):
+    async def function(grant):
+        async def wait():
+            await grant.wait_stopping()
+            service.events.append("stopping")
+
+        async def poll():
+            await service.sleep(0.5)
+            await service.try_take(timeout=60)
+            service.events.append(grant.stopping)
+
+        await service.with_tasks(partial(service.take, 2), wait, poll)
+
+    service.put(b"a")
+    service.start(function, grace=None)
+    service.advance(1)
+    service.request()
+    assert service.events == ["began a"]
+    service.advance(1.5)
+    service.assert_ends("returned")
+    assert set(service.events) == {"began a", "finished a", "stopping", trio.TooSlowError, True}
+
+
+def test_the_end_of_the_default_period_is_visible_inside_an_item(service):
+    async def function(grant):
+        async with service.queue.take():
+            try:
+                await grant.wait_stopping()
+            finally:
+                service.events.append(grant.stopping)
+
+    service.put(b"a")
+    service.start(function, grace=None)
+    service.request()
+    service.advance(GRACE_SECONDS + 0.5)
+    service.assert_ends("cancelled", warnings=1)
+    assert service.events == [True]
+    assert service.drain() == {"a": 2}
+
+
+def test_with_its_own_period_a_function_sees_the_request_inside_an_item(service):
+    async def function(grant):
+        async with service.queue.take():
+            await grant.wait_stopping()
+
+    service.put(b"a")
+    service.start(function)
+    service.request()
+    service.assert_ends("returned")
 
 
 def test_a_period_of_zero_cancels_a_function_that_has_tested_stopping(service):

@@ -1,8 +1,9 @@
 """`Client.delete_recursive`: deletes a subtree depth first, in the order in which the server lists it.
 
-Every znode is listed before it is deleted, so one that may not be read is never deleted. Siblings are listed
-in batches, and adjacent leaves are deleted in one transaction. If that fails, they are deleted one by one,
-which finds the znode that has the error or a new child.
+Every znode is listed before it is deleted, so one that may not be read is never deleted. The requests that
+list siblings or delete adjacent leaves are pipelined. They are not combined, because a server with a lowered
+`jute.maxbuffer` would close the connection. A leaf whose deletion is refused is tried again by itself, which
+raises its error or finds its new child.
 """
 
 from __future__ import annotations
@@ -13,18 +14,12 @@ from contextlib import suppress
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from coord.client.compound_operations import (
-    LISTS_PER_REQUEST,
-    SMALL_REQUEST_BYTES,
-    next_list_count,
-    read_many,
-    size_in_batch,
-)
+from coord.client.compound_operations import next_list_count, send_together, size_in_batch
 from coord.client.conflict_backoff import count_conflict
 from coord.client.observer import expecting
-from coord.client.operations import GetChildren, Operations
+from coord.client.operations import Operations
 from coord.client.protocol.requests import check_listed_paths
-from coord.errors import NoNode, NotEmpty, RequestFailed
+from coord.errors import NoNode, NotEmpty
 from coord.wire.paths import join
 
 ATOMIC_ATTEMPTS: Final = 3
@@ -76,8 +71,7 @@ class _Children:
         while not self._singles:
             if self._listed:
                 run = self._listed.popleft()
-                if not await self._delete_together(run):
-                    self._singles += run
+                self._singles += await self._delete_leaves(run) if _is_leaf(run[0]) else run
             elif self._unlisted:
                 await self._list(self._take_batch())
             else:
@@ -85,16 +79,13 @@ class _Children:
         return self._singles.popleft()
 
     def _take_batch(self) -> list[str]:
-        paths: list[str] = []
-        size = 0
-        while self._unlisted and len(paths) < self._list_count and size < SMALL_REQUEST_BYTES:
-            paths.append(join(self._parent, self._unlisted.popleft()))
-            size += size_in_batch(self._zk, paths[-1])
-        return paths
+        count = min(self._list_count, len(self._unlisted))
+        return [join(self._parent, self._unlisted.popleft()) for _ in range(count)]
 
     async def _list(self, paths: Sequence[str]) -> None:
         check_listed_paths(self._zk._chroot.path, paths, "delete_recursive")
-        results = await read_many(self._zk, [GetChildren(path) for path in paths], batch=LISTS_PER_REQUEST)
+        with expecting(self._zk, NoNode):
+            results = await send_together([self._zk._children(path) for path in paths])
         children = [
             _Child(path, result if isinstance(result, list) else None)
             for path, result in zip(paths, results, strict=True)
@@ -104,15 +95,15 @@ class _Children:
         longest = max((len(child.names or ()) for child in children), default=0)
         self._list_count = next_list_count(self._list_count, longest)
 
-    async def _delete_together(self, run: Sequence[_Child]) -> bool:
-        if len(run) == 1 or not _is_leaf(run[0]):
-            return False
-        try:
-            with expecting(self._zk, NoNode, NotEmpty):
-                await _delete_all(self._zk, [child.path for child in run])
-        except RequestFailed:
-            return False
-        return True
+    async def _delete_leaves(self, leaves: Sequence[_Child]) -> list[_Child]:
+        """Return the znodes whose deletion the server has refused."""
+        with expecting(self._zk, NoNode, NotEmpty):
+            results = await send_together([self._zk._delete(leaf.path) for leaf in leaves])
+        return [
+            _Child(leaf.path, None)
+            for leaf, result in zip(leaves, results, strict=True)
+            if result is not None and not isinstance(result, NoNode)
+        ]
 
 
 def _is_leaf(child: _Child) -> bool:
@@ -132,13 +123,8 @@ async def _delete_atomically(zk: Operations, path: str) -> bool:
                 if size > ATOMIC_BYTES_MAX:
                     return False
                 paths += below
-            await _delete_all(zk, paths[::-1])
+            async with zk.transaction() as transaction:
+                for descendant in reversed(paths):
+                    transaction.delete(descendant)
             return True
     return False
-
-
-async def _delete_all(zk: Operations, paths: Sequence[str]) -> None:
-    transaction = zk.transaction()
-    for path in paths:
-        transaction.delete(path)
-    await transaction.commit()

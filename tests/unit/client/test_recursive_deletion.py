@@ -89,8 +89,10 @@ async def test_a_deep_chain_is_deleted(clients):
 
 
 async def test_a_server_with_a_low_limit_for_requests_keeps_the_connection(autojump_clock):
-    async with embedded_server(jute_maxbuffer=16384) as server, coord.connect(server.connect_string) as zk:
+    async with embedded_server(jute_maxbuffer=1024) as server, coord.connect(server.connect_string) as zk:
         for path in leaves("/a-parent-with-a-long-name", 800):
             await zk.create(path)
+        connected_at = zk.session.connected_at
         with trio.fail_after(10):
             await zk.delete_recursive("/a-parent-with-a-long-name")
+        assert zk.session.connected_at == connected_at

@@ -824,9 +824,12 @@ async def test_a_command_rereads_only_the_job_that_it_has_changed(hosts: str) ->
     assert len(log.done) == 1
 
 
-async def test_many_jobs_run_on_a_server_with_a_low_limit_for_requests(autojump_clock: object) -> None:
+@pytest.mark.parametrize("limit", [4096, 16384])
+async def test_many_jobs_run_on_a_server_with_a_low_limit_for_requests(
+    autojump_clock: object, limit: int
+) -> None:
     log = Log()
-    async with embedded_server(jute_maxbuffer=16384) as server, coord.connect(server.connect_string) as zk:
+    async with embedded_server(jute_maxbuffer=limit) as server, coord.connect(server.connect_string) as zk:
         table = Timetable(zk, "/jobs-" + "x" * 400)
         for number in range(50):
             table.add(f"job{number}", log.work("me"), **BY_HAND)

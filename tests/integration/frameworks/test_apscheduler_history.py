@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from apscheduler import events
+from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
 
@@ -168,6 +169,16 @@ def test_a_job_that_could_replace_the_runs_of_another_is_an_error(
     messages = [str(event.exception) for event in cluster.heard(events.EVENT_JOB_ERROR)]
     assert len(messages) == errors
     assert all(message.endswith("give each job an id") for message in messages)
+
+
+def test_a_job_that_another_scheduler_has_removed_leaves_its_name(cluster: Cluster) -> None:
+    scheduler = cluster.scheduler()
+    store = MemoryJobStore()
+    scheduler.add_jobstore(store, "shared")
+    first = scheduler.add_job(print, jobstore="shared", **DAILY)
+    store.remove_job(first.id)  # this scheduler gets no event
+    scheduler.add_job(print, jobstore="shared", **DAILY)
+    assert cluster.heard(events.EVENT_JOB_ERROR) == []
 
 
 @pytest.mark.parametrize("removed", ["job", "job store"])

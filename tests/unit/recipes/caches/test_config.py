@@ -143,7 +143,7 @@ async def test_starting_with_an_invalid_value(zk: Client) -> None:
     with pytest.raises(json.JSONDecodeError):
         async with watch_config(zk, PATH):
             pytest.fail("entered")
-    with pytest.raises(json.JSONDecodeError):
+    with pytest.raises(json.JSONDecodeError, match=f"{PATH} has invalid data"):
         async with watch_config(zk, PATH, default={"on": False}):
             pytest.fail("entered")
 

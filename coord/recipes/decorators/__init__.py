@@ -20,7 +20,7 @@ from contextvars import copy_context
 from datetime import date, datetime
 from functools import partial
 from string import Formatter
-from typing import Any, Final, ParamSpec, TypeVar, cast
+from typing import Any, ParamSpec, TypeVar, cast
 from uuid import UUID
 
 import trio
@@ -28,9 +28,8 @@ import trio
 from coord import Client
 from coord.internal.api.callbacks import check_synchronous, signature_of
 from coord.internal.guest.safe_logger import SafeLogger
-from coord.limits import PATH_BYTES_MAX
 from coord.recipes.base.names import checked_path
-from coord.recipes.base.znode_names import znode_name
+from coord.recipes.base.znode_names import LENGTH_MAX, znode_name
 from coord.recipes.decorators.call_binding import ADVICE, CallBinder
 from coord.recipes.decorators.lock_pair import LockPair
 from coord.recipes.lock import Lock
@@ -45,8 +44,6 @@ T = TypeVar("T")
 
 logger = SafeLogger("recipes")
 
-_PLAIN_PATH_BYTES_MAX: Final = PATH_BYTES_MAX - 1024  # leaves room for a chroot and a contender's name
-
 
 def with_lock(zk: Client, path: str | Callable[..., str], **options: Any) -> Callable[[F], F]:
     """Decorate a function, so that each call holds the `Lock` at `path`.
@@ -57,7 +54,8 @@ def with_lock(zk: Client, path: str | Callable[..., str], **options: Any) -> Cal
     `Lock` and of `Lock.acquire`, such as `timeout`. A call raises the same errors as a block does.
 
     If the encoding changes the path, the call also holds the lock at the plain path, which an f-string gives.
-    It does not with ``reentrant=True``, or if a value contains ``%`` or is not a valid znode name.
+    It does not with ``reentrant=True``, or if a value contains ``%``, has more than 150 characters, or is
+    not a valid znode name.
     """
     return _decorator(Lock, "with_lock", zk, path, options)
 
@@ -185,9 +183,10 @@ def _plain_path(path: str, arguments: Mapping[str, Any]) -> str | None:
     formatter = _PlainFormatter()
     plain = formatter.vformat(path, (), arguments)
     # A value with "%" can be the encoding of another value, whose lock it must not share.
-    if any("%" in text or not is_valid_name(text) for text in formatter.texts):
+    # A long value can be a token, which the encoded path hides behind a hash.
+    if any("%" in text or len(text) > LENGTH_MAX or not is_valid_name(text) for text in formatter.texts):
         return None
-    return plain if len(plain.encode()) <= _PLAIN_PATH_BYTES_MAX else None
+    return plain
 
 
 def _names_in(path: str) -> list[str]:

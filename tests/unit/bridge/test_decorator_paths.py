@@ -11,7 +11,7 @@ import trio
 
 import coord
 import recipes
-from coord import aio, blocking, limits
+from coord import aio, blocking
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
 ENCODED = "/users/R%26D"
@@ -80,15 +80,13 @@ def test_a_block_on_either_path_excludes_the_call(start, other, path):
     assert call.result(WAIT_SECONDS) == "done"
 
 
-@pytest.mark.parametrize("name", ["José", "o'brien", "李", "#1", "a" * 151], ids=range(5))
+@pytest.mark.parametrize("name", ["José", "o'brien", "李", "#1", "李" * 150], ids=range(5))
 def test_any_valid_name_is_also_locked_unchanged(other, name):
     work = blocking.with_lock(other, "/users/{name}")(lambda name: locked_paths(other))
     assert work(name) == {f"/users/{name}", f"/users/{recipes.znode_name(name)}"}
 
 
-@pytest.mark.parametrize(
-    "name", ["ann", "R%26D", "R&D/1", "", "..", "é\n", "é😀", "a" * limits.PATH_BYTES_MAX], ids=range(8)
-)
+@pytest.mark.parametrize("name", ["ann", "R%26D", "R&D/1", "", "..", "é\n", "é😀", "a" * 151], ids=range(8))
 def test_other_values_lock_only_the_encoded_path(other, name):
     work = blocking.with_lock(other, "/users/{name}")(lambda name: len(other.ephemerals()))
     assert work(name) == 1

@@ -234,8 +234,7 @@ class ReferenceModel:
         node = self.nodes[path]
         node.data, node.mzxid, node.mtime = data, self.zxid, self.time_ms
         node.version += 1
-        if data:
-            self.claim(path)
+        self.claim(path)
         self.events.append((DATA, path))
         return self.stat(path)
 

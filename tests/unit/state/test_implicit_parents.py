@@ -101,13 +101,13 @@ def test_a_refused_create_changes_nothing(log, arguments):
 
 CLAIMS = {
     "data": set_data("/a/b"),
+    "empty data": set_data("/a/b", b""),
     "setACL": (Op.SET_ACL, SetACLRequest("/a/b", OPEN, -1)),
     "create": create("/a/b"),
     "plain create with the container flag": (Op.CREATE2, create("/a/b", CreateMode.CONTAINER)[1]),
     "sequential child": create("/a/b/", CreateMode.PERSISTENT_SEQUENTIAL),
 }
 OTHER_WRITES = {
-    "empty data": set_data("/a/b", b""),
     "wrong version": (Op.SET_DATA, SetDataRequest("/a/b", b"data", 7)),
     "createContainer": create("/a/b", CreateMode.CONTAINER),
     "createTTL": (Op.CREATE_TTL, CreateTTLRequest("/a/b", b"", OPEN, CreateMode.PERSISTENT_WITH_TTL, 5)),

@@ -40,7 +40,6 @@ class Machine:
         self.data_dir = self.disks / "data"
         self.data_log_dir = self.disks / "logdir"
         self.config = root / "zoo.cfg"
-        self._mount_point_file = root / "zoo.cfg.members.mount"
         self.port = free_port()
         self.unmounted: set[str] = set()
         self.log_is_separate = False
@@ -122,10 +121,6 @@ class Machine:
         if mount_point == "empty":
             volume.mkdir()
         self.unmounted.add(name)
-        if name == "data" and (self._path_of("log") / "log.0000000100000001").exists():
-            # A complete log can replace a lost dataDir, so only this file reveals the absent volume. A server
-            # writes it if the volume is a real mount.
-            self._mount_point_file.write_text(str(volume.resolve()))
 
     def _can_be_missed(self, name: str) -> bool:
         """Whether the server uses the volume and has files elsewhere. Otherwise it looks new."""
@@ -143,7 +138,6 @@ class Machine:
                 self._move_aside(volume)
             (self.disks / f"{name}.unmounted").rename(volume)
         self.unmounted.clear()
-        self._mount_point_file.unlink(missing_ok=True)
 
     def toggle_data_log_dir(self, how: str) -> None:
         """Set or unset dataLogDir. The log is ``moved``, stays ``unmoved``, or only its ``files`` move."""

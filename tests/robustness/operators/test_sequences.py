@@ -27,3 +27,9 @@ def test_a_young_server_does_not_start_without_its_linked_snapshots():
     """Its log is still complete, but it would purge that log for snapshots below the mount point."""
     without_volume = "write write link:snapshots:absolute unmount:snapshots:empty write write"
     assert not play(f"{without_volume} link:log:absolute write write".split())
+
+
+@pytest.mark.parametrize("start", ["write logdir:moved write", "write write logdir:moved start"])
+def test_a_young_server_does_not_start_from_its_separate_log_alone(start):
+    """It would purge that log, too, and the snapshots in dataDir need it."""
+    assert not play(f"{start} unmount:data:empty write write link:log:absolute write write".split())

@@ -42,7 +42,7 @@ def decode_text(data: bytes, name: str) -> str:
             f"{name}: expected UTF-8 text, got NUL bytes, as in the UTF-16 that PowerShell's > and >> write; "
             "save the file as UTF-8 without them"
         )
-    return data.decode("utf-8-sig", "surrogateescape")
+    return data.decode("utf-8", "surrogateescape").lstrip("\ufeff")
 
 
 def compression_format(head: bytes) -> str:

@@ -61,6 +61,11 @@ def test_java_options_for_another_program_stop_nothing(
     assert any(fault in note and note.endswith("clients cannot authenticate with SASL") for note in notes)
 
 
+def test_a_nul_byte_does_not_turn_sasl_off(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="got NUL bytes"):
+        load(tmp_path, "", [], f"{USERS}\0", "-Djava.security.auth.login.config=JAAS")
+
+
 def test_javas_own_options_mean_something_else(tmp_path: Path) -> None:
     jaas = "-Djava.security.auth.login.config=JAAS"
     for option, supers in ("zookeeper.superUser", {"ann"}), ("superUser", set()):

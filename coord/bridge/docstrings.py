@@ -65,10 +65,7 @@ _LOSS_IN_THREADS: Final = {
     ),
 }
 
-_GRACE_IN_THREADS: Final = (
-    "It limits the calls to coord, starts with the first of them, and is 3 by default. If the function has "
-    "tested `stopping`, `ensure()` also passes for that long after the request."
-)
+_GRACE_IN_THREADS: Final = "It limits the calls to coord, starts with the first of them, and is 3 by default."
 
 _CALLBACKS_IN_THREADS: Final = {
     "`fn` is cancelled when its term ends, and called again in the next term.": (
@@ -89,10 +86,10 @@ _CALLBACKS_IN_THREADS: Final = {
     ),
     "before `fn` has been cancelled": "before `fn` has returned",
     "Act as the controller until cancelled.": "Act as the controller until the term ends.",
-    "An async function is cancelled that long after `stop`. By default, it gets 3 seconds if it has tested "
-    "`term.stopping`, and otherwise only while it holds a queue item.": _GRACE_IN_THREADS,
-    "An async worker is cancelled that long after `stop` or the move. By default, it gets 3 seconds if it "
-    "has tested `grant.stopping`, and otherwise only while it holds a queue item.": _GRACE_IN_THREADS,
+    "An async function is cancelled that long after `stop`, and by default at once.": _GRACE_IN_THREADS,
+    "An async worker is cancelled that long after `stop` or the move, and by default at once.": (
+        _GRACE_IN_THREADS
+    ),
     "`concurrency` tasks": "`concurrency` threads",
     "Cancelling this call cancels `fn` at once.": (
         "It limits the calls to coord. The first Ctrl-C also lets `fn` finish, and the second interrupts it."

@@ -18,7 +18,8 @@ from enum import Enum, auto
 from math import inf
 from typing import Final, NamedTuple
 
-from coord.recipes.base.stopping import GRACE_SECONDS
+GRACE_SECONDS: Final = 3.0
+"""The default length of a grace period in a thread."""
 
 SIGNAL_SECONDS: Final = 0.5
 """How long a call outside an item's block may continue if it was pending at a signal."""
@@ -62,8 +63,6 @@ class GracePeriod:
         """The length of the period."""
         self.has_grace = has_grace
         """Whether the period applies. It never does after a loss."""
-        self.piece_end = inf
-        """The end of the period that begins at the request, in which the function's `ensure` can pass."""
         self.is_notified = False
         """Whether the function has seen the request in its own thread."""
         self.may_be_incomplete = False
@@ -82,7 +81,6 @@ class GracePeriod:
     def note_request(self, now: float) -> None:
         """Record that the function has to stop. A repeated request changes nothing."""
         self._is_requested = True
-        self.piece_end = min(self.piece_end, now + self.seconds)
         self._period_end = min(self._period_end, now + self.seconds)
 
     def note_signal(self, now: float, *, in_item: bool) -> None:

@@ -60,7 +60,6 @@ class ThreadCallback(AwaitedCallback):
         self._pool = pool
         self._args = args
         self._interrupted = False
-        self._is_piece_over = False
         self._pending_call: _Call | None = None
         self._result: Any = None
         self._error: BaseException | None = None
@@ -176,27 +175,6 @@ class ThreadCallback(AwaitedCallback):
             ctypes.pythonapi.PyThreadState_SetAsyncExc(thread, ctypes.py_object(as_interruption(kind)))
             wake_thread(thread.value)
 
-    def ends_piece(self) -> bool:
-        """Decide whether `ensure` reports the request to stop, which has been made. Once it has, it always
-        does. A function that ends by itself may first finish its piece of work."""
-        grant = self._grant
-        if self._is_piece_over or grant is None or grant.lost or not grant.stop_request.grace:
-            return True
-        self._update_period()
-        ends_by_itself = grant.stop_request.is_expected or self._thread_gate.runs_queue
-        if ends_by_itself and self._period.has_grace:
-            if trio.current_time() < self._period.piece_end:
-                return False
-            warn_of_cut_work(grant, f"{self.name} at a check of its grant", self._period.seconds)
-        self._is_piece_over = True
-        return True
-
-    async def wait_end_of_piece(self) -> None:
-        """Wait until `ensure` reports a request to stop."""
-        await self.stop_requested.wait()
-        if not self.ends_piece():
-            await trio.sleep_until(self._period.piece_end)
-
     def register_wait(self, call: _Call) -> None:
         """Register the call that the function is blocked in, so that a stop request can cancel it."""
         self._pending_call = call
@@ -263,8 +241,6 @@ class ThreadCallback(AwaitedCallback):
         """Record that the current thread has seen the request to stop."""
         in_own_thread = thread_state.callback is self
         self._period.note_seen(seen, in_own_thread=in_own_thread)
-        if seen is Seen.LOST or (seen is Seen.STOPPING and self._thread_gate.open_pieces):
-            self._is_piece_over = True  # the function may skip the rest of the piece, and then call `ensure`
         if in_own_thread and seen is Seen.STOPPING:
             self._portal.post(self._thread_gate.close)  # a loss has left the gate open
 

@@ -19,9 +19,8 @@ from coord.blocking import (
     move_on_after,
 )
 from coord.bridge.calls import current_call
-from coord.bridge.grace_period import SIGNAL_SECONDS
+from coord.bridge.grace_period import GRACE_SECONDS, SIGNAL_SECONDS
 from coord.bridge.thread_callback import thread_state
-from coord.recipes.base.stopping import GRACE_SECONDS
 from tests.support.signals import signal_main_thread
 from tests.support.waiting import wait_until
 

@@ -15,10 +15,7 @@ from coord.blocking import (
     BrokerInfo,
     BrokerRegistry,
     Election,
-    GrantLost,
-    LeadershipLost,
     Lock,
-    Once,
     Timetable,
     TooSlowError,
     Topics,
@@ -169,136 +166,16 @@ def test_no_call_is_cancelled_in_a_callback_that_has_seen_the_request(service, c
     assert service.warnings == []
 
 
-@pytest.mark.sampled
-@for_each_request
-@pytest.mark.parametrize("check", ["ensure", "verify"])
-def test_a_callback_that_has_tested_stopping_passes_its_checks_in_the_period(service, kind, check):
-    def work(grant):
-        while not grant.stopping:
-            service.request()
-            service.pass_time(GRACE - MARGIN)
-            getattr(grant, check)()
-            service.record()
-
-    assert service.run(work, kind=kind) == "returned"
-    assert service.zk.exists("/recorded")
-    assert service.warnings == []
-
-
-@pytest.mark.parametrize(("grace", "seconds"), [(None, GRACE), (8, 8)])
-def test_the_period_of_ensure_begins_at_the_request(service, grace, seconds):
-    def work(grant):
-        assert not grant.wait_stopping(timeout=0)
-        service.request()
-        service.pass_time(seconds - MARGIN)
-        grant.ensure()
-        service.pass_time(2 * MARGIN)
-        catch_error_of_ensure(grant)
-        grant.ensure()
-
-    assert service.run(work, grace=grace) == "LeadershipLost"
-    service.assert_one_warning(seconds)
-
-
-@pytest.mark.parametrize("reason", ["not tested", "no period", "lost"])
-def test_otherwise_ensure_raises_at_once(service, reason):
-    def work(grant):
-        assert reason == "not tested" or not grant.stopping
-        service.request()
-        if reason == "lost":
-            service.zk.delete(grant.path)
-            service.settle()
-        grant.ensure()
-
-    assert service.run(work, grace=0 if reason == "no period" else None) == "LeadershipLost"
-    assert service.warnings == []
-
-
-@pytest.mark.parametrize("check", ["ensure", "verify"])
-@pytest.mark.parametrize("piece", ["item", "turn"])
-def test_a_check_raises_once_stopping_was_true_inside_a_piece_of_work(service, piece, check):
-    once = Once(service.zk, "/job")
-
+def test_ensure_keeps_an_item_that_is_left_early_in_the_queue(service):
     def work(term):
         assert not term.stopping
-        with service.queue.take() if piece == "item" else once.turn("a"):
-            service.request()
-            getattr(term, check)()
-            service.record()
-            assert term.stopping  # the function skips the rest of its work
-            getattr(term, check)()
-
-    service.queue.put(b"invoice")
-    assert service.run(work) == "LeadershipLost"
-    assert service.zk.exists("/recorded")
-    assert service.queue.size() == 1
-    assert once.run(lambda _: "not done", "a") == "not done"
-    assert service.warnings == []
-
-
-@pytest.mark.parametrize("check", ["lost", "wait_lost"])
-def test_ensure_agrees_with_lost_in_the_period(service, check):
-    def work(term):
-        assert not term.stopping
-        service.request()
-        assert CHECKS[check](term)
-        term.ensure()
-
-    assert service.run(work) == "LeadershipLost"
-
-
-def test_an_item_of_a_leaders_queue_stays_if_it_has_seen_the_request(service):
-    def serve(term):
-        def work(item):
-            service.request()
-            assert term.lost
-            term.ensure()
-
-        service.queue.run(work)
-
-    service.queue.put(b"invoice")
-    service.run(serve)
-    assert service.queue.size() == 1
-
-
-def test_a_check_passes_after_stopping_was_true_between_two_items(service):
-    def work(term):
-        while not term.stopping:
-            with service.queue.take():
-                service.request()
-        term.ensure()
-
-    service.queue.put(b"invoice")
-    assert service.run(work) == "returned"
-    assert service.queue.size() == 0
-
-
-def test_verify_asks_the_server_in_the_period(service):
-    def work(grant):
-        assert not grant.stopping
-        service.request()
-        service.world.portal.call_sync(grant._real.watch_over, ())  # as if the event were still on its way
-        service.zk.delete(grant.path)
-        grant.ensure()
-        with pytest.raises(LeadershipLost, match="its znode is gone"):
-            grant.verify()
-
-    assert service.run(work) == "returned"
-
-
-def test_an_item_of_a_leaders_queue_passes_its_check_of_the_term(service):
-    def serve(term):
-        def work(item):
+        with service.queue.take():
             service.request()
             term.ensure()
 
-        service.queue.run(work)
-        catch_error_of_ensure(term)
-
     service.queue.put(b"invoice")
-    assert service.run(serve) == "returned"
-    assert service.queue.size() == 0
-    assert service.warnings == []
+    service.run(work)
+    assert service.queue.size() == 1
 
 
 def test_ensure_agrees_with_lost_immediately_after_a_stop(service):
@@ -515,18 +392,6 @@ def test_an_idle_function_of_a_broker_ends_at_once(service, run_broker):
     )
     assert outcome == "cancelled"
     assert service.warnings == []
-
-
-def test_a_function_of_a_broker_fails_its_checks_at_once(service, run_broker):
-    """Once its call is interrupted, the broker no longer watches for a successor."""
-
-    def work(grant):
-        assert not grant.stopping
-        service.request()
-        with pytest.raises(GrantLost):
-            grant.ensure()
-
-    assert service.run(work, kind="SystemExit", recipe=run_broker) == "returned"
 
 
 @pytest.mark.slow

@@ -132,7 +132,7 @@ class Service:
             self.peer = self.join_peer()
         else:
             self.stop()
-        self.wait(lambda: getattr(self.grants[0], "_real", self.grants[0]).stop_request.made.is_set())
+        self.wait(lambda: self.build(lambda: self.grants[0].stopping))
         self.settle()
 
     def settle(self):

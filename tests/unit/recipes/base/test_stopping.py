@@ -7,16 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import math
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from datetime import timedelta
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 import trio
 
 import recipes
-from coord.recipes.base.stopping import GRACE_SECONDS, POLL_SECONDS, REFUSALS_MAX
+from coord.recipes.base.stopping import POLL_SECONDS, REFUSALS_MAX
 from coord.testing.scene import SESSION_SECONDS
 from tests.conformance import adapters
 from tests.conformance.scene import Scene, open_world
@@ -171,341 +170,22 @@ def test_without_a_period_the_function_is_cancelled_at_once(service, grace):
     service.assert_ends("cancelled")
 
 
-@pytest.mark.sampled
-@each_request
-def test_by_default_a_function_that_has_tested_stopping_finishes_its_piece_of_work(service):
+def test_by_default_an_item_that_is_left_early_stays_in_the_queue(service):
+    is_shutting_down = False
+
     async def function(grant):
-        while not grant.stopping:
-            await service.sleep(GRACE_SECONDS - 1)
-            grant.ensure()
-            await service.zk.create(f"{service.scene.root}/record")
-
-    service.start(function, grace=None)
-    service.request()
-    service.assert_running()
-    service.advance(GRACE_SECONDS - 0.5)
-    service.assert_ends("returned")
-    assert "record" in service.children(service.scene.root)
-
-
-def test_by_default_a_function_that_waits_for_the_request_gets_the_period(service):
-    async def function(grant):
-        await grant.wait_stopping()
-        await service.sleep()
-
-    service.start(function, grace=None)
-    service.request()
-    service.advance(GRACE_SECONDS - 0.5)
-    service.assert_running()
-    service.advance(1)
-    service.assert_ends("cancelled", warnings=1)
-
-
-@pytest.fixture(params=["take", "Queue.run", "turn", "Once.run"])
-def piece(request, service, scene):
-    """Functions that run one piece of work and that tell whether it counts as done."""
-    path = f"{scene.root}/job"
-    once = service.build(service.api.Once, service.zk, path)
-    peer = scene.call(recipes.Once, scene.world.zk, path)
-    service.put(b"a")
-
-    async def run(work):
-        if request.param.endswith("run"):
-            call = service.queue.run if request.param == "Queue.run" else partial(once.run, name="a")
-            return await call(work)
-        async with service.queue.take() if request.param == "take" else once.turn("a") as value:
-            return await work(value)
-
-    async def is_turn_done():
-        async with peer.turn("a") as grant:
-            return grant is None
-
-    def is_done():
-        if request.param in ("take", "Queue.run"):
-            return service.drain() == {}
-        return scene.portal.call(is_turn_done)
-
-    return SimpleNamespace(run=run, is_done=is_done)
-
-
-@pytest.mark.parametrize("steps", [2, 9], ids=["short", "long"])
-def test_by_default_a_test_of_stopping_does_not_leave_a_piece_half_done(service, piece, steps):
-    async def function(grant):
-        async def work(_):
-            for step in range(steps):
-                if grant.stopping:
-                    return
-                await service.sleep(0.8)
-                service.events.append(step)
-
-        while not grant.stopping:
-            await piece.run(work)
-
-    service.start(function, grace=None)
-    service.request()
-    for seconds in (0.9, 0.9, 0.9, 0.4):
-        service.advance(seconds)
-    is_short = steps == 2
-    service.assert_ends("returned" if is_short else "cancelled", warnings=0 if is_short else 1)
-    assert service.events == ([0, 1] if is_short else [0, 1, 2])
-    assert piece.is_done() == is_short
-
-
-def test_by_default_a_first_test_of_stopping_after_the_request_does_not_end_an_item(service):
-    async def function(grant):
+        assert not grant.stopping
         async with service.queue.take():
-            await service.sleep(1)
-            service.events.append(grant.stopping)
+            while not is_shutting_down:
+                await service.sleep(1)
 
     service.put(b"a")
     service.start(function, grace=None)
+    is_shutting_down = True
     service.request()
     service.advance(1.5)
     service.wait(lambda: service.actor.done)
-    assert service.events == [False]
-
-
-def test_by_default_a_function_that_can_see_the_request_begins_no_turn(service, scene):
-    once = service.build(service.api.Once, service.zk, f"{scene.root}/job")
-
-    async def function(grant):
-        await grant.wait_stopping()
-        async with once.turn("a"):
-            service.events.append(grant.stopping)
-
-    service.start(function, grace=None)
-    service.request()
-    service.assert_ends("cancelled")
-    assert service.events == []
-
-
-def test_by_default_a_turn_does_not_take_the_request_for_an_empty_queue(service, scene):
-    once = service.build(service.api.Once, service.zk, f"{scene.root}/job")
-
-    async def function(grant):
-        while not grant.stopping:
-            async with once.turn("a"):
-                with suppress(trio.TooSlowError):
-                    while True:
-                        await service.take(1, timeout=60)
-
-    service.put(b"a", b"b")
-    service.start(function, grace=None)
-    service.request()
-    service.advance(1.5)
-    service.assert_running()
-    service.advance(GRACE_SECONDS)
-    service.assert_ends("cancelled", warnings=1)
-    assert service.drain() == {"b": 1}
-
-
-def test_by_default_the_other_tasks_see_the_request_after_the_item(service):
-    async def function(grant):
-        async def wait():
-            await grant.wait_stopping()
-            service.events.append("stopping")
-
-        async def poll():
-            await service.sleep(0.5)
-            await service.try_take(timeout=60)
-            service.events.append(grant.stopping)
-
-        await service.with_tasks(partial(service.take, 2), wait, poll)
-
-    service.put(b"a")
-    service.start(function, grace=None)
-    service.advance(1)
-    service.request()
-    assert service.events == ["began a"]
-    service.advance(1.5)
-    service.assert_ends("returned")
-    assert set(service.events) == {"began a", "finished a", "stopping", trio.TooSlowError, True}
-
-
-def test_the_end_of_the_default_period_is_visible_inside_an_item(service):
-    async def function(grant):
-        async with service.queue.take():
-            try:
-                await grant.wait_stopping()
-            finally:
-                service.events.append(grant.stopping)
-
-    service.put(b"a")
-    service.start(function, grace=None)
-    service.request()
-    service.advance(GRACE_SECONDS + 0.5)
-    service.assert_ends("cancelled", warnings=1)
-    assert service.events == [True]
     assert service.drain() == {"a": 2}
-
-
-def test_with_its_own_period_a_function_sees_the_request_inside_an_item(service):
-    async def function(grant):
-        async with service.queue.take():
-            await grant.wait_stopping()
-
-    service.put(b"a")
-    service.start(function)
-    service.request()
-    service.assert_ends("returned")
-
-
-def test_a_period_of_zero_cancels_a_function_that_has_tested_stopping(service):
-    async def function(grant):
-        while not grant.stopping:
-            await service.take(1)
-
-    service.put(b"a")
-    service.start(function, grace=0)
-    service.request()
-    service.assert_ends("cancelled")
-
-
-@pytest.mark.parametrize("limit", [{}, {"timeout": 60}, {"wait": False}], ids=str)
-def test_by_default_a_function_that_has_not_tested_stopping_finishes_only_its_item(service, limit):
-    async def function(grant):
-        with suppress(trio.TooSlowError, trio.WouldBlock):
-            while True:
-                await service.take(1, **limit)
-        service.events.append("the batch is finished")
-
-    service.put(b"a", b"b")
-    service.start(function, grace=None)
-    service.request()
-    service.advance(1.5)
-    service.assert_ends("cancelled")
-    assert set(service.events) <= {"began a", "finished a"}  # the end of the block can raise the cancellation
-    assert service.drain() == {"b": 1}
-
-
-def test_by_default_no_task_of_such_a_function_takes_the_request_for_an_empty_queue(service):
-    async def function(grant):
-        await service.with_tasks(partial(service.take, 2), poll)
-
-    async def poll():
-        await service.sleep(0.5)
-        while True:
-            await service.try_take(timeout=60)
-
-    service.put(b"a")
-    service.start(function, grace=None)
-    service.advance(1)
-    service.request()
-    service.put(b"b")
-    service.advance(1.5)
-    service.assert_ends("cancelled")
-    assert set(service.events) <= {"began a", "finished a"}  # the end of the block can raise the cancellation
-    assert service.drain() == {"b": 1}
-
-
-@pytest.mark.parametrize("end", ["item", "loss"])
-def test_by_default_a_timeout_around_such_a_take_does_not_report_an_empty_queue(service, scene, end):
-    timeouts = []
-
-    async def function(grant):
-        await service.with_tasks(partial(service.take, 2), poll)
-
-    async def poll():
-        await service.sleep(0.5)
-        if service.is_trio:
-            with trio.CancelScope() as timeout:
-                timeouts.append(partial(scene.call, timeout.cancel))
-                await service.take()
-        else:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(None) as timeout:
-                    timeouts.append(
-                        partial(asyncio.get_running_loop().call_soon_threadsafe, timeout.reschedule, 0)
-                    )
-                    await service.take()
-        service.events.append("the batch is finished")
-
-    service.put(b"a")
-    service.start(function, grace=None)
-    service.advance(1)
-    service.request()
-    service.put(b"b")
-    timeouts[0]()
-    service.settle()
-    if end == "item":
-        service.advance(1.5)
-        service.assert_ends("cancelled")
-        assert "the batch is finished" not in service.events
-        assert service.drain() == {"b": 1}
-    else:  # the wait must not delay a loss
-        scene.portal.call(scene.world.zk.delete, service.grants[0].path)
-        service.wait(lambda: service.endings)
-        assert service.drain() == {"a": 2, "b": 1}
-
-
-@pytest.mark.parametrize("items", [[], [b"a", b"b"]], ids=["idle", "busy"])
-def test_by_default_such_a_function_is_cancelled_in_the_run_of_a_queue(service, items):
-    async def work(item):
-        await service.sleep(1)
-        service.events.append(item.data)
-
-    async def function(grant):
-        await service.queue.run(work)
-        service.events.append("the queue was stopped")
-
-    service.put(*items)
-    service.start(function, grace=None)
-    service.request()
-    service.advance(1.5 if items else 0)
-    service.assert_ends("cancelled")
-    assert service.events == items[:1]
-    assert service.drain() == ({"b": 1} if items else {})
-
-
-def test_by_default_the_period_limits_the_item_of_such_a_function(service):
-    service.put(b"a")
-    service.start(lambda _: service.take(math.inf), grace=None)
-    service.request()
-    service.advance(GRACE_SECONDS - 0.5)
-    service.assert_running()
-    service.advance(1)
-    service.assert_ends("cancelled", warnings=1)
-
-
-def test_the_cleanup_of_such_a_function_takes_items_in_any_task(scene, service):
-    async def function(grant):
-        try:
-            await service.sleep()
-        finally:
-            with trio.CancelScope(shield=True) if service.is_trio else nullcontext():
-                await service.with_tasks(partial(service.take, timeout=60), partial(service.take, timeout=60))
-
-    service.put(b"a", b"b")
-    service.start(function, grace=None)
-    service.request()
-    service.assert_ends("cancelled")
-    assert service.drain() == {}
-
-
-def test_a_function_that_stops_its_own_election_keeps_its_result(service):
-    async def function(grant):
-        service.recipe.stop()
-        return "result"
-
-    service.launch(function)
-    service.wait(lambda: service.results)
-    assert service.results == ["result"]
-
-
-def test_a_period_that_was_passed_also_stops_the_queue_of_a_nested_run(service, scene):
-    inner = service.build(service.api.Election, service.zk, f"{scene.root}/inner")
-
-    async def work(item):
-        service.events.append(item.data)
-        await service.sleep(1)
-
-    service.put(b"a", b"b")
-    service.start(lambda _: inner.run(lambda _: service.queue.run(work)))
-    service.wait(lambda: service.events)
-    service.request()
-    service.advance(1.5)
-    service.assert_ends("returned")
-    assert service.drain() == {"b": 1}
 
 
 def test_a_period_can_be_unlimited(service):

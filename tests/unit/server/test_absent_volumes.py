@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import shutil
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,12 +14,17 @@ from trio.testing import wait_all_tasks_blocked
 
 from coord.__main__ import main
 from coord.config import Config
-from coord.server.disk.log_volume import LogVolumeMissing, LogVolumeWaiter
+from coord.server.disk.log_volume import LogVolumeMissing, LogVolumeWaiter, record_snapshot
 from coord.server.disk.recovery import recover
+from coord.server.disk.writer import WriteTask, write_task
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
+from coord.storage.log import Log
 from coord.storage.metadata_files import SavedEpochs
+from coord.wire.log_entry import Batch
+from coord.wire.peer_messages import Proposal
 from coord.wire.records import Op
+from coord.zab.interfaces import Epochs, WriteBatch
 from tests.unit.operating.backups import a_backup
 from tests.unit.server.test_recovery import become, config, files_in, is_recovering
 
@@ -127,6 +133,27 @@ def test_an_offline_command_changes_nothing(
         shutil.rmtree(tmp_path / "other")
     assert f"data/coord/{name}, but its target" in capsys.readouterr().err
     assert files_in(tmp_path) == before
+
+
+@pytest.mark.parametrize("has_log", [True, False])
+def test_a_young_member_catches_up_without_its_data_directory(tmp_path: Path, has_log: bool) -> None:
+    member = replace(config(tmp_path / "data"), data_log_dir=tmp_path / "logs")
+    coord_dir = tmp_path / "data/coord"
+    log_dir = tmp_path / "logs/coord/log"
+    with recover(member):
+        pass
+    batch = Batch(1 << 32 | 1, 0, [(0, 0, Op.NOOP, (), b"")])
+    proposals = [Proposal(batch.first_zxid, batch.last_zxid, batch.encode())]
+    with closing(Log.open(log_dir)) as journal:
+        write_task(
+            journal, coord_dir, WriteTask(WriteBatch(1, proposals=proposals, epochs=Epochs(1, 1)), False)
+        )
+    record_snapshot(coord_dir, log_dir.parent)
+    shutil.rmtree(coord_dir)
+    if not has_log:
+        shutil.rmtree(log_dir)
+    assert is_recovering(member)
+    assert not (log_dir.parent / "has-snapshot").exists()
 
 
 @pytest.fixture

@@ -47,9 +47,6 @@ class ThreadGate(WorkGate):
         call = current_call.get()
         return call is not None and call.thread is self.thread
 
-    async def after_queue_run(self) -> None:
-        """Return at once, because a thread always continues with its cleanup."""
-
     async def admit(self, claim: Callable[[], Awaitable[T]], limit: WaitLimit, path: str) -> T:
         if not self._concerns(current_owner()):
             return await claim()

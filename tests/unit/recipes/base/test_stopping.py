@@ -176,8 +176,10 @@ def test_by_default_an_item_that_is_left_early_stays_in_the_queue(service):
     async def function(grant):
         assert not grant.stopping
         async with service.queue.take():
-            while not is_shutting_down:
-                await service.sleep(1)
+            await service.sleep(1)
+            if is_shutting_down:
+                return
+            service.events.append("the second half")
 
     service.put(b"a")
     service.start(function, grace=None)
@@ -185,6 +187,7 @@ def test_by_default_an_item_that_is_left_early_stays_in_the_queue(service):
     service.request()
     service.advance(1.5)
     service.wait(lambda: service.actor.done)
+    assert service.events == []
     assert service.drain() == {"a": 2}
 
 

@@ -8,6 +8,7 @@ If a repeated read returns a new result, another client has made progress, and t
 The pause then stays short. It is not zero, because the change may be unrelated to the conflict.
 
 A loop in which some writes succeed, although it makes no progress, uses its own `ConflictBackoff` instead.
+So does a loop whose child tasks catch the errors, because a new task starts without conflicts.
 
 Synopsis::
 
@@ -115,3 +116,10 @@ def count_conflict(path: str) -> None:
         streak = ConflictStreak()
         conflict_streak.set(streak)
     streak.add(path)
+
+
+async def pause_before_error() -> None:
+    """Pause as the client does before it raises an error. Call this before raising a child task's error."""
+    streak = conflict_streak.get()
+    if streak is not None and streak.is_current:
+        await streak.pause()

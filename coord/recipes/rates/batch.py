@@ -18,6 +18,7 @@ import trio
 
 from coord import BadVersion, Client, GetData, NoNode, RequestFailed, Transaction
 from coord.client.compound_operations import node_or_none, read_many
+from coord.client.conflict_backoff import ConflictBackoff, pause_before_error
 from coord.client.retry import is_transient
 from coord.recipes.base.contender_names import KAZOO
 from coord.recipes.base.contender_queue import WaitQueue
@@ -123,14 +124,18 @@ class Batch:
             for limiter in limiters:
                 nursery.start_soon(run, limiter)
         if errors:
+            await pause_before_error()
             raise errors[0]
 
     # -- reading --------------------------------------------------------------------------------------
 
     async def _read(self) -> None:
         """Read the logs. If that needs a preparation, read them again, so that the write follows at once."""
+        backoff = ConflictBackoff()
         while True:
             await self._read_logs()
+            if self._limiters.keys() - self._snapshots.keys():  # Their znodes are missing.
+                await backoff.after_conflict()
             self._calls = self._due_calls()
             attempted = self._limiters_of(Purpose.ATTEMPT)
             unprepared = [each for each in self._limiters if not self._is_prepared(each, each in attempted)]

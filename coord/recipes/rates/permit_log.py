@@ -156,11 +156,11 @@ class PermitLog:
     async def read(self) -> Snapshot:
         """Read the log. Raises `LayoutConflict` if it has other settings or cannot be parsed."""
         while (snapshot := await self.load(await get_many(self._zk, self._settings.znode_paths))) is None:
+            count_conflict(self._settings.state_path)
             await self.create_znodes()
         return snapshot
 
     async def create_znodes(self) -> None:
-        count_conflict(self._settings.state_path)
         for path in self._settings.znode_paths:
             await self._zk.ensure_path(path)
 

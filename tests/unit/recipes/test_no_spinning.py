@@ -155,6 +155,31 @@ async def test_the_organizer_of_a_cyclic_barrier_does_not_pause_because_candidat
         assert trio.current_time() - began < 0.5
 
 
+@pytest.mark.parametrize(
+    ("op", "error", "is_used_up"),
+    [(Op.CREATE, ErrorCode.NODE_EXISTS, False), (Op.SET_DATA, ErrorCode.NO_NODE, True)],
+    ids=["creating its znodes", "estimating the ages of permits"],
+)
+async def test_a_rate_limiter_slows_down_and_recovers(op, error, is_used_up):
+    """A batch sends these requests in new tasks, which know nothing of the earlier conflicts."""
+    async with (
+        embedded_server() as server,
+        open_relay(server.connect_string, SpinDetector) as relay,
+        coord.connect(relay.hosts) as zk,
+        coord.connect(server.connect_string) as peer,
+    ):
+        if is_used_up:
+            await recipes.RateLimiter(peer, "/limiter", 1, 2 * SECONDS).acquire()
+        relay.errors[op] = error
+        relay.op = op
+        with trio.fail_after(4 * SECONDS), trio.CancelScope() as relay.scope:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(recipes.RateLimiter(zk, "/limiter", 1, 2 * SECONDS).acquire)
+                await trio.sleep(SECONDS)
+                relay.errors.clear()
+        assert 1 < relay.count(op) <= REPETITIONS_MAX
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("adapter", ADAPTERS, ids=lambda adapter: adapter.__name__)
 async def test_no_recipe_spins_on_lost_connections_or_sessions(adapter):

@@ -17,6 +17,7 @@ from typing import Final, Generic, NamedTuple, Protocol, Self, TypeVar
 import trio
 
 from coord import Client, NoNode, Watch
+from coord.client.conflict_backoff import count_conflict
 from coord.client.observer import expecting
 from coord.client.retry import Retry
 from coord.internal.tasks import move_on_when
@@ -247,7 +248,9 @@ class TicketQueue(Generic[W]):
             return
         watch.clear()
         stat = await self._zk.exists(self._settings.state_path, watch=watch)
-        if stat is not None and stat.version == shortage.version:
+        if stat is None:
+            count_conflict(self._settings.state_path)
+        elif stat.version == shortage.version:
             with trio.move_on_at(shortage.next_expiry):
                 async with move_on_when(watch.wait):  # a refund may free permits
                     await self.worker.wait_until(has_demand_changed)

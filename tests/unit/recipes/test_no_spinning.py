@@ -157,11 +157,13 @@ async def test_the_organizer_of_a_cyclic_barrier_does_not_pause_because_candidat
 
 @pytest.mark.parametrize(
     ("op", "error", "is_used_up"),
-    [(Op.CREATE, ErrorCode.NODE_EXISTS, False), (Op.SET_DATA, ErrorCode.NO_NODE, True)],
-    ids=["creating its znodes", "estimating the ages of permits"],
+    [
+        pytest.param(Op.CREATE, ErrorCode.NODE_EXISTS, False, id="creating its znodes"),
+        pytest.param(Op.SET_DATA, ErrorCode.NO_NODE, True, id="estimating the ages of permits"),
+        pytest.param(Op.EXISTS, ErrorCode.NO_NODE, True, id="watching its log"),
+    ],
 )
 async def test_a_rate_limiter_slows_down_and_recovers(op, error, is_used_up):
-    """A batch sends these requests in new tasks, which know nothing of the earlier conflicts."""
     async with (
         embedded_server() as server,
         open_relay(server.connect_string, SpinDetector) as relay,

@@ -52,6 +52,7 @@ COMMANDS = [
     ("unlock /lock --force", 1, "/lock"),
     ("leader /election", 1, "nobody leads"),
     ("queue /queue", 0, "0 waiting"),
+    ("status", 0, "/jobs/job"),
     ("watch /a --data", None, "watching"),
     ("top --once", 0, "standalone"),
     ("brokers", 1, "broker"),

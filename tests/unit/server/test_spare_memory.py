@@ -77,6 +77,7 @@ def test_a_configured_limit_replaces_the_detected_one(configured, spare):
     assert (memory.limit(), memory.available()) == (configured * MIB, spare * MIB)
 
 
+@pytest.mark.posix("needs read replicas, which Windows lacks")
 def test_a_read_replica_has_the_limit_and_the_copies_of_its_server():
     config = Config(members={1: Member("127.0.0.1", 2888, 3888)}, my_id=1, readers=2, memory_limit_mb=100)
     for own in (config, read_replica_config(config, 1, 2181, -1)):

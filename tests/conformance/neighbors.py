@@ -18,7 +18,7 @@ from recipes import CURATOR, INT32, KAZOO, KAZOO_SHALLOW, Layout
 GUID = "0d4f3c1e-6b1a-4c58-9a77-2f0e5b8c9d10"
 
 
-def _utcnow():
+def utcnow():
     """kazoo's default, `datetime.utcnow`, is deprecated since Python 3.12."""
     return datetime.now(UTC).replace(tzinfo=None)
 
@@ -94,14 +94,14 @@ NEIGHBORS = (
     Neighbor(
         "kazoo's NonBlockingLease",
         ("Lease",),
-        lambda kazoo, path: kazoo.NonBlockingLease(path, _HOUR, "kazoo", _utcnow),
+        lambda kazoo, path: kazoo.NonBlockingLease(path, _HOUR, "kazoo", utcnow),
         KAZOO,
         is_seen=_is_refused,
     ),
     Neighbor(
         "kazoo's MultiNonBlockingLease",
         ("MultiLease",),
-        lambda kazoo, path: kazoo.MultiNonBlockingLease(2, path, _HOUR, "kazoo", _utcnow),
+        lambda kazoo, path: kazoo.MultiNonBlockingLease(2, path, _HOUR, "kazoo", utcnow),
         KAZOO,
         is_seen=_count_is(2),
     ),

@@ -9,13 +9,15 @@ import trio
 
 import coord
 from coord.testing import server_in_thread
+from tests.conformance.neighbors import utcnow
 from tests.integration.cli.status_lines import only_line
 from tests.support.kazoo_client import kazoo_client
 
+HOUR = timedelta(hours=1)
 CASES = {
     "lock": (lambda kazoo: kazoo.Lock("/x", "ann").acquire(), "lock", "held by ann "),
     "semaphore": (lambda kazoo: kazoo.Semaphore("/x", max_leases=3).acquire(), "semaphore", "1 of 3 permits"),
-    "lease": (lambda kazoo: kazoo.NonBlockingLease("/x", timedelta(hours=1), "ann"), "lease", "held by ann "),
+    "lease": (lambda kazoo: kazoo.NonBlockingLease("/x", HOUR, "ann", utcnow), "lease", "held by ann "),
     "queue": (lambda kazoo: kazoo.LockingQueue("/x").put(b"item"), "queue", "1 waiting, 0 held"),
     "party": (lambda kazoo: kazoo.Party("/x", "ann").join(), "party", "1 member"),
     "shallow party": (lambda kazoo: kazoo.ShallowParty("/x", "ann").join(), "party", "1 member"),

@@ -32,6 +32,7 @@ from tests.integration.local.local_servers import (
     refused,
     servers_of,
 )
+from tests.robustness.recipe_soak.store import Store
 from tests.support.extent import NIGHTLY
 from tests.support.servers import errors_in
 from tests.support.tools import require_module, skip_unless_files_allowed
@@ -361,3 +362,15 @@ async def test_the_socket_is_for_its_owner(directory: Path) -> None:
 
 async def test_programs_and_servers_are_killed(directory: Path) -> None:
     assert await kills.run(directory.parent, 200 if NIGHTLY else 2) == []
+
+
+async def test_a_contender_ends_if_it_is_terminated_before_its_restart(directory: Path) -> None:
+    """The last rounds of the test above can take less time than a restart."""
+    store = Store()
+    with time_limit("the end of the contender"):
+        async with trio.open_nursery() as nursery:
+            await nursery.start(store.run)
+            contender = kills.make_contender(0, "coord", directory, 4.0, store.port)
+            contender.terminate()
+            assert await contender.live() == ""
+            nursery.cancel_scope.cancel()

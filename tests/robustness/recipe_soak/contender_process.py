@@ -56,6 +56,8 @@ class Contender(Record):
                     stderr=errors,
                     start_new_session=True,
                 )
+            if self.ending:  # `terminate` was called between two processes
+                process.terminate()
             assert process.stdout is not None
             has_begun = False
             async for line in lines(process.stdout):

@@ -2,8 +2,8 @@
 
 The clock is paused while any task can run, and jumps to the next deadline when all are blocked. A sleep
 therefore takes no real time, and a busy machine causes no timeouts. A polling loop must sleep, or the clock
-never advances. A test that waits for something in real time, such as a thread, opts out with
-``pytest.mark.trio(run=trio.run)``.
+never advances. A test that waits for something in real time, such as a thread or a transfer that fills the
+sockets' buffers, opts out with ``pytest.mark.trio(run=trio.run)``.
 
 Apache ZooKeeper runs in real time, and so do the tests when ``COORD_TEST_ZOOKEEPER=1`` is set. A test that
 needs virtual time requests the fixture `autojump_clock`. It is skipped if its server would be ZooKeeper.

@@ -125,6 +125,7 @@ async def reads_of(transport):
         yield data
 
 
+@pytest.mark.trio(run=trio.run)  # the kernel can delay a large transfer
 async def test_a_read_is_bounded_and_does_not_wait_for_a_blocked_send(authority):
     sent = bytes(range(256)) * 40_000  # more than the sockets' buffers hold
     async with tls_connection(authority) as (transport, server), trio.open_nursery() as nursery:

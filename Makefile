@@ -92,7 +92,7 @@ test-slow: $(VENV)/.ready  ## the tests that are too slow for `make test` (20 mi
 test-all: lint  ## before a pull request: everything in `make test` and `make test-slow`
 	$(PYTEST)
 
-verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (about 40 minutes on two slow cores; ONLY="NAME ..." for some)
+verify: $(VENV)/.ready  ## short versions of the deep checks, with one line for each at the end (about 45 minutes on two slow cores; ONLY="NAME ..." for some)
 	$(BIN)/python -m tests.robustness.verify $(ONLY)
 
 test-console: $(VENV)/.ready  ## the console in a browser (needs Chromium)

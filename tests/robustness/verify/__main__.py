@@ -1,4 +1,4 @@
-"""Run short versions of the deep checks, which takes about 40 minutes on two slow cores.
+"""Run short versions of the deep checks, which takes about 45 minutes on two slow cores.
 
 Synopsis::
 

@@ -27,6 +27,7 @@ CHECKS: Final = (
     Check("recipe-explorer", _module("tests.robustness.recipe_exploration", "--seconds 20"), 600),
     Check("odd-requests", _module("tests.robustness.odd_requests", "--seeds 300"), 600),
     Check("operators", _module("tests.robustness.operators", "--seeds 200"), 1200),
+    Check("shipped-constants", _module("tests.robustness.shipped_constants"), 600),
     Check("nemesis", _module("tests.robustness.nemesis", "--seconds 120"), 600),
     Check("recipes-soak", _module("tests.robustness.recipe_soak", "--seconds 60"), 600, "without Curator"),
     Check("web-trial", _module("tests.robustness.web_trial", "--seconds 120"), 900),

@@ -156,7 +156,7 @@ class EnsembleProcesses:
             others = {f"server.{other}": self._addresses[other] for other in self.initial_members}
             server.config |= {**others, f"server.{member}": listen_addresses[member]}
 
-    def _create_member(self, member: int, config: Mapping[str, str]) -> Member:
+    def _create_member(self, member: int, config: Mapping[str, str]) -> ServerProcess:
         server = Member(self.directory / str(member), config, implementation=Implementation.COORD)
         server.launcher = self._launchers.get(member, ())
         if self._exhausted_limit:

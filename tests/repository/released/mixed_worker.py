@@ -7,7 +7,6 @@ version, and those with odd numbers the other. Each event is one JSON line that 
 the file shows the order of all events.
 """
 
-import inspect
 import json
 import sys
 import time
@@ -24,10 +23,6 @@ REPEATS = 10
 LIMIT = 60
 """The rate limit. It is above 50, so that the versions merge each other's entries."""
 PERIOD = 0.5
-BARRIER_LAYOUT = (
-    {"layout": recipes.KAZOO} if "layout" in inspect.signature(recipes.DoubleBarrier).parameters else {}
-)
-"""This version requires the argument, and 0.15.0 does not accept it."""
 
 
 class Worker:
@@ -42,7 +37,7 @@ class Worker:
 
     async def meet(self):
         async with recipes.DoubleBarrier(
-            self.zk, f"/meetings/{next(self._meetings)}", WORKERS, **BARRIER_LAYOUT
+            self.zk, f"/meetings/{next(self._meetings)}", WORKERS, layout=recipes.KAZOO
         ):
             pass
 
@@ -109,7 +104,7 @@ class Worker:
             is_slow = number % WORKERS == self.number
             await trio.sleep(0.05 * is_slow)
             self.record("arrives", number)
-            async with recipes.DoubleBarrier(self.zk, "/rounds", WORKERS, **BARRIER_LAYOUT, **name):
+            async with recipes.DoubleBarrier(self.zk, "/rounds", WORKERS, layout=recipes.KAZOO, **name):
                 self.record("started", number)
                 await trio.sleep(0.05 * is_slow)
                 self.record("finishes", number)

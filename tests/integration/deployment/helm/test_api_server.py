@@ -37,6 +37,7 @@ RELEASES = {
     "0.13.0": "17d9d969482aa3eefb6121642050727cb6b827a6",
     "0.14.0": "d6539407a7b3be4044a4226d84638990e5786a88",
     "0.15.0": "075964e2cfd9325395db93154327ebeff895fdb3",
+    "0.16.0": "b250d69b97fcfd3556d5a825ba948f4f491f7214",
 }
 """The commits of the releases with a chart."""
 GOOD = {"backup": {"enabled": True}, "extraConfig": ["maxClientCnxns=200"]}

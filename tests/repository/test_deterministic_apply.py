@@ -65,6 +65,7 @@ REASONS: dict[str, dict[tuple[str, str], str]] = {
     "coord.state.sessions": {("Sessions", "set"): INTEGERS},
     "coord.state.snapshot_codec": {
         ("import", "cbor2"): CBOR,
+        ("import", "logging"): MESSAGE,
         ("_load", "set"): SCHEMES,
         ("apply_last_changes", "set"): INTEGERS,
         ("read_header", "repr"): MESSAGE,

@@ -7,6 +7,7 @@ import socket
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import cbor2
 import pytest
 import trio
 
@@ -129,6 +130,17 @@ def test_a_damaged_snapshot_leaves_the_disk_unchanged(tmp_path, chunks, fault):
     del snapshot
     assert log.last_zxid == 1
     assert not files_in(tmp_path)
+
+
+@pytest.mark.parametrize("spare_kb", [100, 0], ids=["in memory", "spooled"])
+def test_a_wrong_digest_of_an_old_leader_is_stored_and_opened_again(tmp_path, chunks, spare_kb, caplog):
+    count, digest = cbor2.loads(chunks[-1])
+    frames = frames_for([*chunks[:-1], cbor2.dumps([count, digest ^ 1])])
+    snapshot, *_ = reader_with(tmp_path, spare_kb).receive(b"".join(frames))
+    with suppress(SnapshotSaved):
+        install(old_log(), tmp_path, snapshot)
+    assert "has a wrong digest" in caplog.text
+    assert list(load_newest_snapshot(tmp_path / SNAPSHOT_DIR).snapshot()) == chunks
 
 
 def test_an_interrupted_transfer_leaves_no_file(tmp_path, chunks):

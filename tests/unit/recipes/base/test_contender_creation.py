@@ -19,6 +19,7 @@ from coord.testing import embedded_ensemble
 from coord.wire.records import ACK_PROBE_PATH, Op
 from recipes import Lock, LockLost
 from tests.support.ensemble.lag import lagging
+from tests.support.proxy import open_proxy
 from tests.support.recording import Recorder
 from tests.support.waiting import until
 from tests.unit.recipes.faults import TIMEOUT, cancel_everywhere, open_world
@@ -260,3 +261,16 @@ async def test_an_event_that_arrives_with_the_reply_is_not_missed(change):
                     await until(lambda: grants)
                     assert (grants[0].path == first) == (change == "set")
                     await other.delete(grants[0].path)
+
+
+@pytest.mark.parametrize("has_parent", [False, True])
+async def test_a_lost_create_whose_multi_was_not_sent_leaves_one_contender(hosts, monkeypatch, has_parent):
+    """The create is the last request that may be in flight, so the multi waits for the next connection."""
+    monkeypatch.setattr("coord.client.protocol.session.PENDING_REQUESTS_MAX", 1)
+    async with open_proxy(hosts) as proxy, coord.connect(proxy.hosts, timeout=30) as zk:
+        if has_parent:
+            await zk.create("/lock")
+        proxy.swallow_reply(Op.CREATE2)
+        async with Lock(zk, "/lock").acquire(timeout=20) as grant:
+            assert proxy.lost.is_set()
+            assert [f"/lock/{name}" for name in await zk.children("/lock")] == [grant.path]

@@ -276,7 +276,10 @@ class Client(Process):
 
     def _send(self) -> None:
         while self._end is not None and self.core.has_outgoing:
-            self._ensemble.network.send(self._end, self.core.outgoing(self.now))
+            data = self.core.outgoing(self.now)
+            if self.core.connected:
+                self.watch_checker.sent(data)
+            self._ensemble.network.send(self._end, data)
         while self._unsent and (self._unsent[0].xid or self._unsent[0].finished):
             call = self._unsent.popleft()
             if call.xid:

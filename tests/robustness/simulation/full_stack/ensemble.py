@@ -40,6 +40,7 @@ from tests.robustness.simulation.full_stack.state_checker import StateChecker
 from tests.robustness.simulation.member import Member
 from tests.robustness.simulation.network import Conditions, Endpoint
 from tests.robustness.simulation.trace import format_zxid
+from tests.support.backlog import with_own_backlog
 
 FIRST_CLIENT = 101
 DRIFT = 0.01
@@ -365,7 +366,7 @@ class Ensemble(Cluster):
             return False
         if any(member.replica.has_unapplied_commits for member in self.full_members):
             return False
-        machines = [member.replica.machine for member in self.full_members]
+        machines = [with_own_backlog(member.replica.machine) for member in self.full_members]
         last = max(member.peer.history.logged for member in self.full_members)
         same = {(machine.zxid, machine.digest) for machine in machines} == {(last, machines[0].digest)}
         return same and self._no_request_is_pending()

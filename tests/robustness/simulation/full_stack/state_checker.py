@@ -41,6 +41,7 @@ from coord.zab.history import is_successor
 from tests.robustness.histories.linearizability import State
 from tests.robustness.simulation.consensus_checker import require
 from tests.robustness.simulation.trace import format_zxid
+from tests.support.backlog import with_own_backlog
 from tests.unit.state.reference_model import ReferenceModel, Rejected
 
 CLIENT_WRITES = frozenset({Op.CREATE, Op.DELETE, Op.SET_DATA, Op.MULTI, Op.CLOSE_SESSION})
@@ -159,8 +160,9 @@ class StateChecker:
         """Check that a member's state is the expected one for its zxid."""
         zxid = machine.zxid
         expected = self._sessions.get(zxid)
-        digest = self._digests.setdefault(zxid, machine.digest)
-        require(digest == machine.digest, "%d has another state at %s", member, format_zxid(zxid))
+        digest = with_own_backlog(machine).digest
+        first_digest = self._digests.setdefault(zxid, digest)
+        require(digest == first_digest, "%d has another state at %s", member, format_zxid(zxid))
         require(
             machine.sessions.timeouts == expected, "%d has other sessions at %s", member, format_zxid(zxid)
         )

@@ -7,7 +7,8 @@ broken:
 - A client never sees an older zxid after a newer one, across all its connections and sessions.
 - A watch's event arrives before any reply that reflects the change, even if the client was disconnected when
   the change happened. As in ZooKeeper, an exists watch misses a znode that was created and deleted during a
-  disconnection. The reply to the client's announcement may precede missed events, because no caller sees it.
+  disconnection. The replies to the client's announcement and to all but its last setWatches request may
+  precede missed events, because no caller sees them.
 - An event reports a real change with its zxid, and matches a watch. A one-shot watch fires once.
 - During one connection, a recursive watch reports every change below its znode, once and in order.
 """
@@ -25,6 +26,8 @@ from tests.robustness.simulation.full_stack.state_checker import Change, StateCh
 from tests.robustness.simulation.trace import format_zxid
 
 _HEADER = Struct(">iqi")
+_REQUEST_START = Struct(">ii")
+_LENGTH_BYTES: Final = 4
 _FIRES: Final[dict[int, tuple[bool, ...]]] = {
     EventType.CREATED: (False,),
     EventType.DATA_CHANGED: (False,),
@@ -43,6 +46,7 @@ class WatchChecker:
         self._armed: dict[tuple[str, bool], tuple[int, set[WatchKind]]] = {}
         """Maps (path, is a child watch) to the zxid at which it was set, and the client's kinds of watch."""
         self._catching_up = False
+        self._unanswered_set_watches = 0
         self._double_events: set[str] = set()
         """Paths that were deleted during a disconnection and had both kinds of watch, so two events arrive.
         """
@@ -55,9 +59,18 @@ class WatchChecker:
 
     def attached(self) -> None:
         self._catching_up = bool(self._armed or self._recursive)
+        self._unanswered_set_watches = 0
         self._position = None
         self._received.clear()
         self._double_events.clear()
+
+    def sent(self, data: bytes) -> None:
+        """Count the setWatches requests among the frames that the client sends after the handshake."""
+        offset = 0
+        while offset < len(data):
+            length, xid = _REQUEST_START.unpack_from(data, offset)
+            self._unanswered_set_watches += xid == Xid.SET_WATCHES
+            offset += _LENGTH_BYTES + length
 
     def session_over(self) -> None:
         """Forget the one-shot watches, which end with the session."""
@@ -85,7 +98,10 @@ class WatchChecker:
             self._event(zxid, EventType(record.type), record.path)
         elif xid != Xid.AUTH and zxid > 0:
             self._require_monotonic(zxid)
-            if not (xid == announcement_xid and self._catching_up):
+            self._unanswered_set_watches -= xid == Xid.SET_WATCHES
+            is_partial = xid == Xid.SET_WATCHES and self._unanswered_set_watches > 0
+            is_early_announcement = xid == announcement_xid and self._catching_up
+            if not (is_partial or is_early_announcement):
                 self._reply(xid, zxid)
 
     def _event(self, zxid: int, type_: EventType, path: str) -> None:

@@ -51,8 +51,8 @@ from recipes import (
     TopicPartition,
     Topics,
 )
-from tests.robustness.simulation.recipes.run import repeatable
 from tests.support.proxy import Proxy
+from tests.support.repeatable import repeatable
 
 BROKERS: Final = (1, 2, 3, 4)
 STANDBYS: Final = (1, 3)

@@ -19,9 +19,9 @@ from coord.server.disk.recovery import PEER_WAIT_MS
 from coord.testing import embedded_ensemble
 from coord.zab.interfaces import Epochs
 from coord.zab.timing import Timing
-from tests.robustness.simulation.recipes.run import repeatable
 from tests.support.certificates import Authority
 from tests.support.regions import linux_only, open_regions
+from tests.support.repeatable import repeatable
 from tests.unit.server.members import Ensemble, configs_of
 
 pytestmark = linux_only

@@ -7,12 +7,10 @@ empty container or watch on any member.
 
 from __future__ import annotations
 
-import os
 import random
-import time
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack, ExitStack, contextmanager
+from collections.abc import Callable
+from contextlib import AsyncExitStack
 from typing import Final
 from unittest.mock import patch
 
@@ -21,14 +19,13 @@ from trio.testing import MockClock
 
 from coord.client.connection import mover
 from coord.internal.tasks import leaf_exceptions
-from coord.server import environment
 from coord.testing import EmbeddedEnsemble, embedded_ensemble
 from tests.robustness.simulation.recipes.faults import FAULTY_SECONDS, Faults
 from tests.robustness.simulation.recipes.network import HOSTS, SESSION_SECONDS, ClientNetwork
 from tests.robustness.simulation.recipes.scenarios import SCENARIOS
 from tests.robustness.simulation.recipes.workload import CLIENTS, Workload
 from tests.support.leftovers import leftovers
-from tests.support.seeds import seeded_choices
+from tests.support.repeatable import repeatable
 
 TICK_SECONDS: Final = 2.0
 SCAN_MS: Final = 2000
@@ -36,7 +33,6 @@ SCAN_MS: Final = 2000
 FINISH_SECONDS: Final = FAULTY_SECONDS + 120
 SECONDS_PER_TICK: Final = 0.05
 """The unit of `now`, as in the other parts of the simulator."""
-UNIX_TIME: Final = 1_800_000_000
 PREFERENCES: Final = [*HOSTS, None, None, None, None]
 """Each client gets one of these as its preferred server."""
 QUICK_MOVES: Final = {"STABLE_SECONDS": 0.1, "PROBE_SECONDS": 0.2, "PAUSE_SECONDS_MAX": 1.0}
@@ -123,27 +119,3 @@ def _ephemerals(ensemble: EmbeddedEnsemble) -> list[str]:
     assert ensemble.leader is not None, "there is no leader, although the faults have ended"
     machine = ensemble.leader.server.replica.machine
     return [path for path, node in machine.tree.nodes.items() if node.owner in machine.sessions.timeouts]
-
-
-@contextmanager
-def repeatable(seed: int, clock: MockClock) -> Iterator[None]:
-    """Derive trio's scheduling, the system's randomness and its clocks from the seed and `clock`.
-
-    Worker threads would finish at any virtual time, so their work runs in the event loop.
-    """
-    entropy = random.Random(seed)
-    trio._core._run._r.seed(seed)
-    with ExitStack() as stack:
-        stack.enter_context(seeded_choices(seed))
-        stack.enter_context(patch.object(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True))
-        stack.enter_context(patch.object(os, "urandom", entropy.randbytes))
-        stack.enter_context(patch.object(random, "_urandom", entropy.randbytes))
-        stack.enter_context(patch.object(time, "time", lambda: UNIX_TIME + clock.current_time()))
-        stack.enter_context(patch.object(environment, "monotonic", clock.current_time))
-        stack.enter_context(patch.object(trio.to_thread, "run_sync", _run_without_thread))
-        yield
-
-
-async def _run_without_thread(work: Callable[..., object], *arguments: object, **_: object) -> object:
-    await trio.lowlevel.checkpoint()
-    return work(*arguments)

@@ -39,6 +39,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
+from random import Random
 from typing import Final, NamedTuple, TypeVarTuple
 
 import pytest
@@ -52,6 +53,8 @@ from coord.testing import EmbeddedServer, embedded_server
 from coord.wire.records import Op
 from tests.support.extent import NIGHTLY, QUICK, STRIDE, extent
 from tests.support.proxy import Proxy, open_proxy
+from tests.support.repeatable import repeatable
+from tests.support.small_constants import seeds, small_constants
 
 Args = TypeVarTuple("Args")
 
@@ -244,30 +247,50 @@ async def open_world(members: int, **settings: object) -> AsyncIterator[World]:
 
 def stateful(
     *actions: str, members: int = 3, steps: int = 30, examples: int = 20
-) -> Callable[[Callable[[World, list[Step]], Awaitable[None]]], Callable[[int], None]]:
+) -> Callable[[Callable[[World, list[Step]], Awaitable[None]]], Callable[[int, int | None], None]]:
     """Make a test of ``fn(world, steps)``: `examples` histories of up to `steps` steps each.
 
     That case is slow, and the nightly run plays 20 times as many. A second case, with two histories, is fast.
+    Each further case derives one history and a set of small constants from its seed.
     """
     step = st.builds(Step, st.sampled_from(actions), st.integers(0, members - 1), st.integers(0, 7))
     full_count = extent(examples) if QUICK or NIGHTLY else examples
-    counts = [pytest.param(2, id="brief"), pytest.param(full_count, id="full", marks=pytest.mark.slow)]
+    cases = [
+        pytest.param(2, None, id="brief"),
+        pytest.param(full_count, None, id="full", marks=pytest.mark.slow),
+    ]
+    cases += [
+        pytest.param(1, seed, id=f"small_constants-{seed}", marks=pytest.mark.small_constants)
+        for seed in seeds(usual=1, nightly=130)
+    ]
 
-    def decorate(fn: Callable[[World, list[Step]], Awaitable[None]]) -> Callable[[int], None]:
-        @pytest.mark.parametrize("count", counts)
-        def play_histories(count: int) -> None:
+    def random_step(random: Random) -> Step:
+        return Step(random.choice(actions), random.randrange(members), random.randrange(8))
+
+    def decorate(fn: Callable[[World, list[Step]], Awaitable[None]]) -> Callable[[int, int | None], None]:
+        def play_history(history: list[Step], clock: trio.testing.MockClock) -> None:
+            async def play() -> None:
+                async with open_world(members) as world:
+                    await fn(world, history)
+
+            trio.run(play, clock=clock, strict_exception_groups=True)
+
+        @pytest.mark.parametrize(("count", "seed"), cases)
+        def play_histories(count: int, seed: int | None) -> None:
+            if seed is not None:
+                random = Random(seed)
+                clock = trio.testing.MockClock(autojump_threshold=0)
+                with small_constants(seed), repeatable(seed, clock):
+                    play_history([random_step(random) for _ in range(steps)], clock)
+                return
+
             @settings(
                 max_examples=count, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
             )
             # (Without a minimum, hypothesis draws five steps on average, too few for interesting faults.)
             @given(steps=st.lists(step, min_size=min(10, steps), max_size=steps))
             def test(steps: list[Step]) -> None:
-                async def play() -> None:
-                    async with open_world(members) as world:
-                        await fn(world, steps)
-
-                clock = trio.testing.MockClock(autojump_threshold=0)
-                trio.run(play, clock=clock, strict_exception_groups=True)
+                play_history(steps, trio.testing.MockClock(autojump_threshold=0))
 
             test()
 

@@ -7,6 +7,7 @@ from functools import partial
 from operator import add
 from typing import Any
 
+import hypothesis
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
@@ -34,7 +35,9 @@ from coord.wire.records import (
     decode_multi_reply,
     encode_multi,
 )
+from tests.support.backlog import with_own_backlog
 from tests.support.extent import extent
+from tests.support.small_constants import seeds, small_constants
 from tests.unit.state.applier import IMPLICIT_PARENTS_OPTIONS
 from tests.unit.state.reference_model import ReferenceModel, Rejected
 
@@ -229,6 +232,12 @@ class MachineModel(RuleBasedStateMachine):
         self.both(Op.DELETE_CONTAINER, body, 0, lambda: self.model.reap(path), False)
 
     @rule()
+    def empty_backlog(self) -> None:
+        """Read the digest, as a server does once per second."""
+        expected = with_own_backlog(self.machine).digest
+        assert self.machine.digest == expected
+
+    @rule()
     def restart(self) -> None:
         """Continue with a machine that is restored from a snapshot."""
         chunks = list(self.machine.snapshot())
@@ -259,7 +268,11 @@ class MachineModel(RuleBasedStateMachine):
         due = {path for path in self.machine.tree.nodes if self.machine.is_reapable(path, model.time_ms)}
         assert due == model.reapable()
         assert tree.data_bytes == sum(len(path) + len(n.data or b"") for path, n in model.nodes.items())
-        assert Machine.restore(self.machine.snapshot()).digest == self.machine.digest
+
+    @invariant()
+    def same_digest(self) -> None:
+        machine = with_own_backlog(self.machine)
+        assert Machine.restore(machine.snapshot()).digest == machine.digest
 
 
 MachineModel.TestCase.settings = settings(max_examples=extent(120), stateful_step_count=50)
@@ -268,3 +281,19 @@ TestMachineModel = pytest.mark.slow(MachineModel.TestCase)
 
 def test_a_few_histories_match_the_model():
     run_state_machine_as_test(MachineModel, settings=settings(max_examples=3, stateful_step_count=30))
+
+
+def test_the_invariants_leave_the_backlog_alone():
+    model = MachineModel()
+    model.write(1, (Op.CREATE, CreateRequest("/a", b"", OPEN, 0)))
+    for check in model.same_state, model.same_indexes, model.same_digest:
+        check()
+    assert "/a" in model.machine.tree._unhashed
+
+
+@pytest.mark.small_constants
+@pytest.mark.parametrize("seed", seeds(usual=6, nightly=1000))
+def test_histories_with_small_constants_match_the_model(seed):
+    new_model = hypothesis.seed(seed)(lambda: MachineModel())
+    with small_constants(seed):
+        run_state_machine_as_test(new_model, settings=settings(max_examples=4, stateful_step_count=50))

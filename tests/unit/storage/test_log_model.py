@@ -7,15 +7,23 @@ import tempfile
 from abc import abstractmethod
 from pathlib import Path
 
+import hypothesis
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+    invariant,
+    precondition,
+    rule,
+    run_state_machine_as_test,
+)
 
 from coord.storage.files import StorageDamaged, delete_files
 from coord.storage.log import Log, MemoryLog
 from coord.storage.segments import MARKER
 from tests.support.extent import extent
+from tests.support.small_constants import seeds, small_constants
 
 Record = tuple[int, int, bytes]
 
@@ -233,3 +241,11 @@ TestDiskLog = pytest.mark.slow(DiskLogModel.TestCase)
 TestDiskLog.settings = _SETTINGS
 TestMemoryLog = MemoryLogModel.TestCase
 TestMemoryLog.settings = _SETTINGS
+
+
+@pytest.mark.small_constants
+@pytest.mark.parametrize("seed", seeds(usual=4, nightly=1000))
+def test_the_files_match_the_model_with_small_constants(seed: int) -> None:
+    new_model = hypothesis.seed(seed)(lambda: DiskLogModel())
+    with small_constants(seed):
+        run_state_machine_as_test(new_model, settings=settings(_SETTINGS, max_examples=4))

@@ -71,6 +71,8 @@ async def play_lock(world: World, steps: list[Step], layout: Layout) -> None:
                 await holders.hold(member, number, grant)
         except (LockLost, trio.WouldBlock):
             pass
+        except ConnectionLost:
+            assert not wait  # Only a caller that does not wait gives up during an outage.
         finally:
             holders.waiting.remove(number)
 

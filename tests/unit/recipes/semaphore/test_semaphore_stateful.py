@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import trio
 
+from coord import ConnectionLost
 from recipes import CURATOR, KAZOO, Layout, PermitLost, Semaphore
 from tests.unit.recipes.faults import FAULTS, Member, Step, World, stateful
 
@@ -37,6 +38,8 @@ async def play(world: World, steps: list[Step], layout: Layout) -> None:
                     del inside[number]
         except (PermitLost, trio.WouldBlock):
             pass
+        except ConnectionLost:
+            assert not wait  # Only a caller that does not wait gives up during an outage.
         except ValueError:
             assert permits > 1  # more than the limit at that time
         finally:

@@ -258,6 +258,7 @@ async def test_the_picks_match_the_model(world: World, steps: list[Step]) -> Non
                     member.proxy.swallow_reply(op, then_closed=step.number > 3)
                 case "heal":
                     await world.heal()
+                    await trio.sleep(TIMEOUT)  # The last view is retained this long after a late reconnect.
                     del model.views[:-1]
                     has_fault = False
                     model.retained.clear()

@@ -87,6 +87,14 @@ class Scenario:
         self.waiting.remove(member)
 
 
+async def members_with_tickets(world):
+    """Only these keep their place. A ticket that has expired at the front competes with its successors."""
+    names = await world.zk.children(f"{PATH}/waiters") if await world.zk.exists(PATH) else []
+    stats = [await world.zk.exists(f"{PATH}/waiters/{name}") for name in names]
+    owners = {stat.ephemeral_owner for stat in stats if stat}
+    return {member for member in world.members if member.zk.session.id in owners}
+
+
 def assert_whole_calls_obey_the_limit(calls):
     for first in calls:
         end = first.ended + PERIOD - 1e-6
@@ -112,10 +120,14 @@ async def test_no_period_has_more_permits_than_the_limit(world: World, steps: li
                 await world.settle()
         await world.heal()
         timeout = (len(scenario.waiting) + 2) * PERIOD
+        ahead = await members_with_tickets(world)
         await scenario.new_limiter(world.zk).acquire(LIMIT, timeout=timeout)
+        await world.settle()
+        assert not set(scenario.waiting) & ahead, "a waiter was overtaken"
+        await trio.sleep(len(scenario.waiting) * PERIOD)
     await world.settle()
 
-    assert not set(scenario.waiting) & set(world.members), "a waiter was overtaken or is stuck"
+    assert not set(scenario.waiting) & set(world.members), "a waiter is stuck"
     assert await world.zk.children(f"{PATH}/waiters") == []
     assert_whole_calls_obey_the_limit(scenario.calls)
     if scenario.wrong_clocks != {"server_clock"}:  # In that case, a delayed write also makes a return late.

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from coord.config import Config
+from coord.replica.iteration import apply_messages
 from coord.replica.replica import Replica
 from coord.state.machine import Machine
 from coord.wire.jute import pack_int
 from coord.wire.log_entry import Batch
 from coord.wire.peer_messages import Append, Commit, Install, NewEpoch, NewLeader, Proposal
-from coord.wire.records import Op
+from coord.wire.records import Op, SetDataRequest
 from coord.zab.configuration import Majority
 from coord.zab.interfaces import Epochs, Link
 from coord.zab.peer import Peer
+from tests.unit.replica.voter import BOOTSTRAP_ENTRIES, Voter
 
 
 def test_entries_behind_a_snapshot_wait_until_it_is_restored() -> None:
@@ -46,3 +48,27 @@ def test_entries_behind_a_snapshot_wait_until_it_is_restored() -> None:
     replica.persisted(logging.ticket)
     replica.apply_committed()
     assert replica.machine.zxid == later
+
+
+def test_an_uncommitted_write_is_not_acknowledged_when_a_snapshot_replaces_it() -> None:
+    """The server applies commits before it takes the writes, if a client's request arrives at that time."""
+    voter = Voter()
+    link = voter.follow(3, epoch=1, history=[BOOTSTRAP_ENTRIES])
+    ann = voter.open_client()
+    leaders = Machine.restore(voter.replica.machine.snapshot())
+    leaders.zxid = 2 << 32 | 1
+    ann.send(Op.SET_DATA, SetDataRequest("/", b"never committed", -1))
+    voter.receive(link, Append(voter.proposed(link)))
+    voter.lose(link)
+
+    voter.peer.follow(2)
+    link = Link(2, 100)
+    voter.peer.link_opened(link)
+    voter.receive(link, NewEpoch(2))
+    voter.peer.receive(link, Install(leaders.zxid, tuple(leaders.snapshot())))
+    assert not voter.replica.has_unapplied_commits, "or the server would not rest while its disk is busy"
+    apply_messages(voter.replica)
+    voter.flush()
+    assert ann.receive() == []
+    voter.run_iteration()
+    assert voter.replica.machine.tree.nodes["/"].data == b""

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 FAULTY_RELEASE = "b250d69b"
 SNAPSHOTS = "data/coord/snapshots/snapshot.*"
 SNAP_COUNT = 100
-WARNING = "has a wrong digest"
+WARNING = "has a wrong checksum"
 
 
 @pytest.fixture
@@ -106,7 +106,7 @@ def test_a_flipped_bit_is_still_refused(sample, pattern):
     source.write_bytes(damaged)
     result = run("restore", source, standalone_config(sample / "restored", free_port()))
     assert result.returncode == 1
-    assert "checksum" in result.stderr
+    assert "is damaged" in result.stderr
 
 
 def corrupt_checksum(server, backup):

@@ -139,7 +139,7 @@ def test_a_wrong_digest_of_an_old_leader_is_stored_and_opened_again(tmp_path, ch
     snapshot, *_ = reader_with(tmp_path, spare_kb).receive(b"".join(frames))
     with suppress(SnapshotSaved):
         install(old_log(), tmp_path, snapshot)
-    assert "has a wrong digest" in caplog.text
+    assert "has a wrong checksum" in caplog.text
     assert list(load_newest_snapshot(tmp_path / SNAPSHOT_DIR).snapshot()) == chunks
 
 

@@ -46,7 +46,7 @@ def test_only_a_trailer_without_the_mark_may_have_a_wrong_digest(load, caplog) -
     assert load([*chunks, cbor2.dumps([count, digest])]).digest == digest
     assert not caplog.text
     assert load([*chunks, cbor2.dumps([count, digest ^ 1])]).digest == digest
-    assert "has a wrong digest" in caplog.text
+    assert "has a wrong checksum" in caplog.text
     for refused in (encode_trailer(count, digest ^ 1), cbor2.dumps([count + 1, digest ^ 1])):
         with pytest.raises(ProtocolError, match="trailer says"):
             load([*chunks, refused])

@@ -95,6 +95,8 @@ class Client(Process):
         self._state_checker = ensemble.state_checker
         self._end: Endpoint | None = None
         self._connecting = False
+        self._closed_session_id = 0
+        """The last session that the client has asked to close. That request can outlive its connection."""
         self._preferred_member = 0
         """The member to connect to next, or 0 for any member."""
         self._member_incarnation = 0
@@ -230,7 +232,7 @@ class Client(Process):
         assert end is not None
         self.note("<> %d  no connection any more: %s", end.link.member, why)
         lives_on = self._ensemble.full_member(end.link.member).incarnation == self._member_incarnation
-        if self.core.connected and lives_on and not self._closing:
+        if self.core.connected and lives_on and self.core.id != self._closed_session_id:
             self._ensemble.check_disconnect(self.id, end.link.member)
         self._ensemble.network.close(end)
         self.core.detach()
@@ -630,6 +632,7 @@ class Client(Process):
         if self.core.connected and self._random.random() < 0.2:
             self.note("closes its session")
             self._closing = True
+            self._closed_session_id = self.core.id
             self._write(Op.CLOSE_SESSION, None, self._closed)
 
     def _closed(self, call: Call, error: int, result: Result) -> None:

@@ -187,7 +187,7 @@ class Ensemble(Cluster):
     def _on_leader_paused(self, member: Member, ticks: float) -> None:
         for client in self.random.sample(self.clients, self.random.choice([1, 2])):
             client.pause(ticks)  # the old leader would reject a client that had seen newer zxids
-            self.timeline.after(ticks + self.random.uniform(0, 5), partial(client.visit, member.id))
+            self.schedule_fault(ticks + self.random.uniform(0, 5), partial(client.visit, member.id))
 
     def _hang_up(self) -> None:
         client = self._some_client()

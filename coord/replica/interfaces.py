@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum
 from typing import Final, Protocol
+
+from coord.wire.log_entry import Batch
 
 UNIX_SOCKET_HOST: Final = "local"
 """The host name of clients that connect through the Unix socket in the data directory."""
@@ -17,6 +20,32 @@ class IterationRunner(Protocol):
 
     def run_iteration(self) -> None:
         """Do all the work that has become due since the last call. Never awaits."""
+
+
+class StoredBatch:
+    """A batch of the log without its requests, which `load` reads from the disk again."""
+
+    __slots__ = ("_loader", "_position", "first_zxid", "last_zxid", "size", "time_ms")
+    feature_level: Final = 0
+
+    def __init__(self, batch: Batch, loader: Callable[[int], Batch], position: int) -> None:
+        """`batch` has no feature level, and ``loader(position)`` returns it."""
+        self.first_zxid = batch.first_zxid
+        self.last_zxid = batch.last_zxid
+        self.time_ms = batch.time_ms
+        self.size = batch.size
+        self._loader = loader
+        self._position = position
+
+    def __len__(self) -> int:
+        return self.last_zxid - self.first_zxid + 1
+
+    def load(self) -> Batch:
+        """Raises the loader's error, which must stop the member."""
+        return self._loader(self._position)
+
+
+LoggedBatch = Batch | StoredBatch
 
 
 class ConnectionPhase(Enum):

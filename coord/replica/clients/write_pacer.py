@@ -1,7 +1,7 @@
 """Slows down the clients that write most, while a snapshot cannot keep up with them. Sans-I/O.
 
-The writes during a snapshot cost memory twice: a save copies the znodes that change, and a start after a
-crash holds the log. Without pacing, one fast writer would make every save fail, and the next start, too.
+A save copies the znodes that change. Without pacing, one fast writer would make every save fail, and the log
+would grow without a limit.
 """
 
 from __future__ import annotations

@@ -1,0 +1,26 @@
+"""Memory that a server has freed does not count as its use."""
+
+from __future__ import annotations
+
+import platform
+
+import pytest
+
+from coord.config import Config
+from coord.server.disk.spare_memory import SpareMemory, SystemMemory
+from coord.server.memory_meter import MemoryMeter
+from tests.support.memory_limits import MIB
+from tests.unit.replica.member import Member
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc is asked to return its memory")
+def test_freed_buffers_do_not_count():
+    system = SystemMemory()
+    buffers = [b"x" * (100_000 + number) for number in range(600)]  # They are too small for `mmap`.
+    buffers = buffers[49::50]  # The remaining ones keep the heap from shrinking.
+    before = system.memory_use(())
+    memory = SpareMemory(system, Config(memory_limit_mb=before // MIB))
+    replica = Member().replica
+    MemoryMeter(memory).measure(replica, 0)
+    assert replica.context.memory.use.used < before - 30 * MIB
+    assert len(buffers) == 12

@@ -5,7 +5,7 @@ A follower has one link (connection) to its leader, and goes through three phase
 1. Discovery: it persists the leader's epoch, and then reports its own history.
 2. Synchronization: it refuses a leader whose `Lineage` (a summary of its history) lacks a committed write.
    Otherwise it truncates what the leader lacks, appends what is missing, persists the history, makes the
-   epoch current, and only then acknowledges.
+   epoch current, and only then acknowledges. Meanwhile it commits what the leader marks (`EarlyCommit`).
 3. Broadcast: it logs, persists and acknowledges each proposal, and advances the committed zxid.
 
 The `Peer` defers every acknowledgement until all earlier writes are durable (ZOOKEEPER-3911, -4646, -4643).
@@ -77,7 +77,8 @@ class Following:
         self._ticks_left = peer.timing.handshake_timeout
         self._handshake_steps = 0
         self._began_at = peer.ticks
-        self._synchronized = False  # set by NewLeader, which starts the broadcast phase
+        self.synchronized = False
+        """Whether `NewLeader` has arrived, which ends the history and starts the broadcast phase."""
         self.observer_master: ObserverMaster | None = None
         """Serves observers; None if this follower does not accept any."""
         self._early_commit_zxid = 0  # entries up to this zxid are committed as soon as they are durable here
@@ -267,7 +268,7 @@ class Following:
         peer.log(proposal)
         if self.observer_master is not None:
             self.observer_master.logged(proposal, previous)
-        if self._synchronized:
+        if self.synchronized:
             self._acknowledge(Ack(proposal.last_zxid))
 
     def _on_new_leader(self, message: NewLeader) -> None:
@@ -275,7 +276,7 @@ class Following:
         if message.epoch != self._epoch or message.zxid != peer.history.logged:
             self._leave(LeaveReason.INCOMPATIBLE)
             return
-        self._synchronized = True
+        self.synchronized = True
         self.joined_zxid = message.zxid
         recovering = peer.epochs.recovering and not self.seeded_voter
         joined = peer.epochs._replace(accepted=message.epoch, current=message.epoch, recovering=recovering)
@@ -289,7 +290,7 @@ class Following:
             self._leave(LeaveReason.INCOMPATIBLE)
             return
         self._commit(message.zxid)
-        if self._synchronized and not self.established:
+        if self.synchronized and not self.established:
             self.established = True
             self._peer.abstention_ticks = 0
             self._ticks_left = self._peer.timing.peer_timeout
@@ -309,7 +310,8 @@ class Following:
         self.disk_reported()
 
     def disk_reported(self) -> None:
-        """Commit the entries that lacked only this member's disk for a quorum (`EarlyCommit`).
+        """Commit the durable entries that an `EarlyCommit` has named. They are committed history, or lacked
+        only this member's disk for a quorum.
 
         The `Ack` has already been sent, so the leader learns of the commit before any message that depends on
         it. A configuration change is committed only together with the next entry.

@@ -87,6 +87,8 @@ class Explorer:
             state = self._with_leader(state)
         for index in self._all[:-1] if scenario.deserted else ():
             state = self.play(state, Step(((index, ("time_out",)),), state[-1]))
+        if scenario.returning:
+            state = self._leave_behind(state, scenario.returning - 1)
         guarantees = self._budgets[state[-1]].guarantees
         asked = Budget(scenario.writes, scenario.reads, scenario.faults, scenario.elections, guarantees)
         return (*state[:-1], self._budgets.number(asked))
@@ -100,6 +102,36 @@ class Explorer:
                 break
             state = self.play(state, step)
         require(self._members_are_settled(state), "no ensemble is formed")
+        return state
+
+    def _leave_behind(self, state: State, absent: int) -> State:
+        """Return the state after the other members have committed two writes without this one."""
+
+        def play(index: int, *event: object) -> None:
+            nonlocal state
+            state = self.play(state, Step(((index, event),), state[-1]))
+
+        def settle() -> None:
+            while pending := [
+                (index, event) for index in self._all for event in self._cache.events(state[index])
+            ]:
+                index, event = pending[0]
+                play(index, *event)
+
+        leader = self._all[-1]
+        if absent == leader:
+            play(leader, "propose", b"lost")
+            play(leader, "written")
+            for index in self._all:
+                play(index, "time_out")
+            leader = self._all[-2]
+            state = self.play(state, self._election(state, leader, 0, state[-1]))
+        else:
+            play(absent, "time_out")
+        settle()
+        for payload in (b"first", b"second"):
+            play(leader, "propose", payload)
+            settle()
         return state
 
     # -- enabled steps ---------------------------------------------------------------------------------

@@ -29,6 +29,9 @@ class Scenario:
     early_commits: bool = True
     deserted: bool = False
     """All followers have just timed out on the leader, which has not noticed that yet."""
+    returning: int = 0
+    """The id of a member that has missed two committed writes. If it has led, its log ends with a write that
+    the others lack."""
     upgrade: bool = False
     """The ensemble is at feature level 1, and has just been upgraded to a version that supports the
     newest."""
@@ -120,6 +123,8 @@ SCENARIOS: Final = {
     "leadership transfer": Scenario(transfer_leadership),
     "wiped disk": Scenario(wipe),
     "snapshot": Scenario(start_from_snapshot, writes=1),
+    "catch-up after a truncation": Scenario(anything, writes=0, returning=3),
+    "catch-up of an observer": Scenario(anything, writes=0, observers=1, returning=1),
     "one leaves": Scenario(remove),
     "one joins": Scenario(add, observers=1),
     "read": Scenario(time_out, writes=1, reads=1),
@@ -138,6 +143,7 @@ LARGE: Final = {
     "wiped disk, and a crash": Scenario(wipe_or_crash, writes=1, faults=2, elections=1),
     "snapshot, and a lost link": Scenario(snapshot_or_lose_link, writes=1, faults=2),
     "new feature level, and a timeout": Scenario(time_out, writes=0, upgrade=True),
+    "catch-up, and two faults": Scenario(anything, writes=1, faults=2, elections=2, returning=3),
     "five members": Scenario(crash, writes=1, members=5),
 }
 """The scenarios that have too many states, and are explored until a time limit."""

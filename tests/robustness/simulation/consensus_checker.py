@@ -41,6 +41,7 @@ from coord.zab.interfaces import Addressee, Link
 from coord.zab.leading import Leading
 from coord.zab.lineage import have_diverged
 from coord.zab.peer import Role
+from tests.robustness.simulation.catch_ups import CatchUps
 from tests.robustness.simulation.configurations import configuration_in, quorum_after
 from tests.robustness.simulation.trace import describe, format_zxid
 
@@ -65,6 +66,7 @@ class ConsensusChecker:
         self.epochs: dict[int, Role] = {}
         self.messages: Counter[str] = Counter()
         """How often each type of message was sent, which shows what a run has exercised."""
+        self.catch_ups = CatchUps()
         self._first = first
         self._members = members
         self._proposals: dict[int, Proposal] = {}
@@ -134,6 +136,7 @@ class ConsensusChecker:
         require(
             peer._core.refusal is None, "%d refuses a legitimate leader: %s", member.id, peer._core.refusal
         )
+        self.catch_ups.observe(member.id, peer)
         if peer.committed > self._committed_zxid:
             self._commit(peer.committed, peer.epochs.current)
         if peer.leading:

@@ -29,6 +29,13 @@ def test_no_seed_fails() -> None:
 
 
 @pytest.mark.slow
+def test_followers_commit_during_catch_ups_that_go_wrong() -> None:
+    cases = ("after a truncation", "at an observer", "and a crash", "and a change of leader")
+    events = {f"catch-ups with commits {case}" for case in cases}
+    run_until_seen(events, lambda seed: checked_events("peers", seed))
+
+
+@pytest.mark.slow
 def test_no_seed_fails_with_stale_disks() -> None:
     events = {"rollbacks with a refusal", "members that gave up their vote"}
     run_until_seen(events, lambda seed: checked_events("stale", seed), at_least=4)

@@ -20,7 +20,7 @@ from coord.client.protocol.calls import (
     WatchFired,
 )
 from coord.client.protocol.request_gate import FAILED_TRIALS_MAX
-from coord.client.protocol.session import Session
+from coord.client.protocol.session import SEND_BYTES, Session
 from coord.client.protocol.watch_table import WatchEvent, WatchKind
 from coord.errors import (
     AuthFailed,
@@ -735,6 +735,19 @@ def test_many_watches_are_armed_in_requests_a_server_takes() -> None:
     assert len(requests) > 4
     assert all(sum(map(len, r.data)) <= limits.SET_WATCHES_CHUNK_BYTES for r in requests)
     assert [path for r in requests for path in r.data] == paths
+
+
+def test_many_watches_are_sent_in_pieces_and_ahead_of_the_calls() -> None:
+    """Each piece has a timeout. If one had all watches, the client could reconnect forever."""
+    session = opened()
+    for number in range(200):
+        session.watches.add(WatchKind.DATA, f"/{number:08000}", RecordingReceiver())
+    session.detach()
+    reopen(session)
+    session.submit(get("/last", RecordingReceiver()))
+    pieces = list(iter(lambda: session.outgoing(0), b""))
+    assert max(map(len, pieces)) < 2 * SEND_BYTES < sum(map(len, pieces))
+    assert b"/last" in pieces[-1][-10:]
 
 
 def test_a_watch_is_disarmed_when_its_last_user_removes_it() -> None:

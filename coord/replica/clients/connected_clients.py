@@ -162,6 +162,7 @@ class ConnectedClients:
         if not self._ticks_to_memory_check:
             self._ticks_to_memory_check = MEMORY_CHECK_TICKS
             self._limit_memory()
+            context.refused_restorations.forget_ended()
         if context.scheduler.queued_connects:  # suspend all deadlines: the server is causing the delay
             return
         for connection in list(context.ticks_left):
@@ -197,7 +198,7 @@ class ConnectedClients:
         context = self._context
         memory = context.memory
         was_short = memory.is_short
-        memory.measured(use)
+        memory.measured(use, lambda: sum(connection.memory_bytes for connection in self.connections))
         if not memory.is_short:
             context.watches.limit_to(math.inf)
         elif not was_short or context.now_ms >= self._next_count_ms:

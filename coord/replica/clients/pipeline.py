@@ -13,7 +13,7 @@ from itertools import groupby
 
 from coord.wire.jute import INT
 from coord.wire.log_entry import Identities
-from coord.wire.records import WRITES, Op
+from coord.wire.records import WRITES, Op, encode_multi_failure
 
 _SYNC = int(Op.SYNC)
 _NOOP = int(Op.NOOP)
@@ -52,6 +52,7 @@ class Pipeline:
         """The size of the largest pending large write, or 0. A znode may grow to this size before the reads
         behind the write are answered."""
         self._large_writes: list[int] = []  # the sizes of the pending large writes, in order
+        self._refused_multis: dict[int, int] = {}  # by xid, the number of operations
         self.barriers = 0
         self.syncs = 0  # how many of the barriers are syncs
         self.has_noop = False  # whether requests wait for the writes of an earlier connection
@@ -129,6 +130,16 @@ class Pipeline:
     def large_write_added(self, size: int) -> None:
         self._large_writes.append(size)
         self.largest_write = max(size, self.largest_write)
+
+    def multi_refused(self, xid: int, operations: int) -> None:
+        """Keep the number of operations of a multi that is logged as an `Op.ERROR`, which has only a code."""
+        self._refused_multis[xid] = operations
+
+    def take_results(self, err: int) -> bytes:
+        """Return the body of the reply to the oldest request, which has failed as a whole. A multi that
+        `apply` has rejected gets one result, because the C client takes an empty list for a success."""
+        xid, op, _, _, _, _, _ = self._entries[0]
+        return encode_multi_failure([err] * self._refused_multis.pop(xid, 1)) if op == Op.MULTI else b""
 
     def remove_head(self) -> None:
         """Remove the oldest request, which needs no log entry."""

@@ -1,11 +1,16 @@
 """A watch that the server refuses is never lost silently."""
 
+from contextlib import suppress
+
 import pytest
 import trio
 
 import coord
 from coord.client.deletion_watch import POLL_SECONDS, DeletionWatch
-from tests.support.full_servers import AVAILABLE, SHORT, fillable_server, leak_watches
+from coord.recipes import Lock, LockLost
+from coord.replica.clients.memory_guard import MemoryUse
+from coord.testing import embedded_ensemble, embedded_server
+from tests.support.full_servers import AVAILABLE, LIMIT, SHORT, fillable_server, leak_watches
 from tests.support.proxy import open_proxy
 from tests.support.waiting import time_limit, until
 
@@ -64,3 +69,34 @@ async def test_a_client_whose_watches_do_not_fit_backs_off_and_misses_no_event()
             server.use(AVAILABLE)
             with time_limit("the missed event arrives"):
                 assert (await watch.wait()).path == "/watched"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [1, 3, 5, 9])
+async def test_a_holder_whose_watches_never_fit_stops_before_its_successor_starts(size):
+    events = []
+
+    async def hold(zk, task_status):
+        with zk.watch() as leak, suppress(LockLost):
+            async with Lock(zk, "/lock"):
+                for number in range(600):
+                    await zk.exists(f"/{number:08000}", watch=leak)
+                task_status.started()
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    events.append("the holder has stopped")
+
+    async with (
+        embedded_server(tick_time=1) if size == 1 else embedded_ensemble(size, tick_time=1) as servers,
+        coord.connect(servers.connect_string, timeout=4) as holder,
+        coord.connect(servers.connect_string, timeout=30) as successor,
+        trio.open_nursery() as nursery,
+    ):
+        await nursery.start(hold, holder)
+        for member in [servers] if size == 1 else servers.members:
+            member.server.replica.clients.memory_measured(MemoryUse(LIMIT, int(0.91 * LIMIT)))
+        with time_limit("the successor gets the lock"):
+            async with Lock(successor, "/lock"):
+                events.append("the successor has started")
+    assert events == ["the holder has stopped", "the successor has started"]

@@ -52,6 +52,7 @@ class BranchChecker(ConsensusChecker):
         self, before: ConsensusChecker, members: Sequence[Member], kept: dict[int, list[Proposal]]
     ) -> None:
         self.committed, self.epochs, self.messages = before.committed, before.epochs, before.messages
+        self.catch_ups = before.catch_ups
         self._members = members
         self._kept = kept
         """For each member, the writes that it must never lose."""

@@ -9,7 +9,7 @@ import pytest
 from coord.config import Config
 from coord.server.disk.spare_memory import SpareMemory, SystemMemory
 from coord.server.memory_meter import MemoryMeter
-from tests.support.memory_limits import MIB
+from tests.support.memory_limits import MIB, LimitedMemory
 from tests.unit.replica.member import Member
 
 
@@ -24,3 +24,19 @@ def test_freed_buffers_do_not_count():
     MemoryMeter(memory).measure(replica, 0)
     assert replica.context.memory.use.used < before - 30 * MIB
     assert len(buffers) == 12
+
+
+def test_a_steady_server_is_trimmed_rarely_and_a_change_at_once():
+    trimmed_at = []
+
+    class System(LimitedMemory):
+        def release_freed_memory(self):
+            trimmed_at.append(second)
+
+    system = System(limit=100 * MIB)
+    meter = MemoryMeter(SpareMemory(system, Config()))
+    replica = Member().replica
+    for second in range(-5, 204):
+        system.own_use = (70 if second < 0 else 77 if second < 200 else 79) * MIB
+        meter.measure(replica, 1000 * (second + 5))
+    assert trimmed_at == [0, 1, 2, 4, 8, 16, 32, 64, 124, 184, 200, 201, 202]

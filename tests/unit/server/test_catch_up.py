@@ -16,13 +16,13 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
-SMALL_LIMIT = 64 * MIB
+LIMIT = 64 * MIB
 VALUE_BYTES = MIB // 4
 MISSED = 90
 """The leader has the first third of these writes only on its disk."""
 
 
-async def return_after_writes(nursery, directory, limit, pauses):
+async def return_after_writes(nursery, directory, own_use, pauses):
     """Start an observer that has missed many writes. It applies nothing until `pauses` is closed."""
     members = {1: Member(HOST, *free_ports(2)), 2: Member(HOST, *free_ports(2), "observer")}
 
@@ -43,7 +43,7 @@ async def return_after_writes(nursery, directory, limit, pauses):
     async with coord.connect(f"{HOST}:{leader.port}") as zk:
         for _ in range(MISSED):
             await zk.set("/", bytes(VALUE_BYTES))
-    observer = await nursery.start(server_of(2, LimitedMemory(limit=limit, used=0)).run)
+    observer = await nursery.start(server_of(2, LimitedMemory(limit=LIMIT, used=0, own_use=own_use)).run)
     pauses.enter_context(observer.replica.pause_applying())
     return leader.replica, observer.replica
 
@@ -51,7 +51,7 @@ async def return_after_writes(nursery, directory, limit, pauses):
 async def test_a_busy_member_leaves_the_history_with_its_leader_and_keeps_its_link(tmp_path):
     async with trio.open_nursery() as nursery:
         with ExitStack() as pauses:
-            leader, observer = await return_after_writes(nursery, tmp_path, SMALL_LIMIT, pauses)
+            leader, observer = await return_after_writes(nursery, tmp_path, LIMIT // 2, pauses)
             peer = observer.peer
             await until(lambda: observer.has_unapplied_commits)
             role = peer.role
@@ -60,7 +60,7 @@ async def test_a_busy_member_leaves_the_history_with_its_leader_and_keeps_its_li
             assert peer.role is role
             assert len(leader.peer.role.learners) == 1
             received = sum(batch.size for batch in observer._unapplied)
-            assert received <= SMALL_LIMIT * READ_AHEAD_SHARE + 3 * VALUE_BYTES
+            assert received <= LIMIT * READ_AHEAD_SHARE + 3 * VALUE_BYTES
         await until(lambda: observer.serving)
         assert peer.role is role
         assert observer.machine.tree.nodes["/"].version == MISSED
@@ -70,7 +70,7 @@ async def test_a_busy_member_leaves_the_history_with_its_leader_and_keeps_its_li
 async def test_with_ample_memory_a_member_is_synchronized_before_it_has_applied_anything(tmp_path):
     async with trio.open_nursery() as nursery:
         with ExitStack() as pauses:
-            _, observer = await return_after_writes(nursery, tmp_path, 64 * SMALL_LIMIT, pauses)
+            _, observer = await return_after_writes(nursery, tmp_path, LIMIT // 3, pauses)
             await until(lambda: observer.peer.has_live_leader)
             assert observer.machine.zxid == 0
         nursery.cancel_scope.cancel()

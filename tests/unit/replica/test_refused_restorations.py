@@ -42,6 +42,12 @@ class Short(Filled):
         """Advance the clock without expiry ticks, as if other members renewed the session."""
         self.replica.context.now_ms += ms
 
+    def retry(self):
+        """Be refused again and again for one timeout."""
+        for _ in range(2):
+            self.skip(TIMEOUT_MS // 2)
+            self.restore(TOO_MANY)
+
 
 def test_a_client_may_retry_for_one_timeout():
     member = Short()
@@ -54,8 +60,7 @@ def test_a_client_may_retry_for_one_timeout():
 def test_each_closed_handshake_extends_the_barred_period():
     member = Short()
     member.restore(TOO_MANY)
-    member.skip(TIMEOUT_MS)
-    member.restore(TOO_MANY)
+    member.retry()
     for _ in range(3):
         member.skip(2 * TIMEOUT_MS - 1)
         assert member.resume() is None
@@ -66,8 +71,7 @@ def test_each_closed_handshake_extends_the_barred_period():
 def test_closed_handshakes_do_not_renew_the_session_and_its_end_leaves_no_record():
     member = Short()
     member.restore(TOO_MANY)
-    member.skip(TIMEOUT_MS)
-    member.restore(TOO_MANY)
+    member.retry()
     for _ in range(TIMEOUT_MS // TICK_MS + 2 * MEMORY_CHECK_TICKS):
         member.resume()
         member.skip(TICK_MS)
@@ -84,11 +88,20 @@ def test_two_brief_shortages_cost_nothing(watches, answered, is_lost):
     member.restore(TOO_MANY)
     client = member.restore(watches)
     client.send(*answered)
-    member.skip(TIMEOUT_MS)
     if is_lost:
         client.transport.close("")
-    member.restore(TOO_MANY)
+    member.retry()
     assert member.resume() is not None
+
+
+@pytest.mark.parametrize(("shortages", "timeouts_apart"), [(3, 1), (3, 9), (8, 10)])
+def test_brief_shortages_cost_nothing_if_the_client_uses_other_members_meanwhile(shortages, timeouts_apart):
+    member = Short()
+    for _ in range(shortages):
+        for pause_ms in timeouts_apart * TIMEOUT_MS, TIMEOUT_MS // 2:
+            member.skip(pause_ms)
+            member.restore(TOO_MANY)
+            assert member.resume() is not None
 
 
 @pytest.mark.parametrize("is_answered", [True, False], ids=["answered", "overtaken by a ping"])
@@ -103,8 +116,7 @@ def test_a_part_of_a_restoration_is_no_success(is_answered):
     else:
         client.send(Op.PING)
     client.transport.close("")
-    member.skip(TIMEOUT_MS)
-    member.restore(TOO_MANY)
+    member.retry()
     assert member.resume() is None
 
 
@@ -116,7 +128,7 @@ def test_a_client_that_tries_all_servers_in_turn_is_not_admitted_for_a_whole_tim
     members = cycle([RefusedRestorations(member.replica.machine) for _ in range(servers)])
     renewed_ms = now_ms = 0
     while now_ms - renewed_ms <= TIMEOUT_MS:
-        assert now_ms < 6 * servers * TIMEOUT_MS, "the session never expires"
+        assert now_ms < 8 * servers * TIMEOUT_MS, "the session never expires"
         restorations = next(members)
         if restorations.admits(session_id, now_ms):
             restorations.add(session_id, now_ms)

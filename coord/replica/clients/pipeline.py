@@ -13,7 +13,7 @@ from itertools import groupby
 
 from coord.wire.jute import INT
 from coord.wire.log_entry import Identities
-from coord.wire.records import WRITES, Op, encode_multi_failure
+from coord.wire.records import WRITES, Op
 
 _SYNC = int(Op.SYNC)
 _NOOP = int(Op.NOOP)
@@ -135,11 +135,9 @@ class Pipeline:
         """Keep the number of operations of a multi that is logged as an `Op.ERROR`, which has only a code."""
         self._refused_multis[xid] = operations
 
-    def take_results(self, err: int) -> bytes:
-        """Return the body of the reply to the oldest request, which has failed as a whole. A multi that
-        `apply` has rejected gets one result, because the C client takes an empty list for a success."""
-        xid, op, _, _, _, _, _ = self._entries[0]
-        return encode_multi_failure([err] * self._refused_multis.pop(xid, 1)) if op == Op.MULTI else b""
+    def take_operations(self, xid: int) -> int:
+        """Return and forget that number. It is 0 for every other request."""
+        return self._refused_multis.pop(xid, 0)
 
     def remove_head(self) -> None:
         """Remove the oldest request, which needs no log entry."""

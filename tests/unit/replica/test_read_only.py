@@ -39,7 +39,6 @@ from coord.wire.records import (
     WatcherEvent,
     Xid,
     encode_multi,
-    encode_multi_failure,
 )
 from coord.zab.history import epoch_of
 from coord.zab.interfaces import Link
@@ -214,8 +213,7 @@ def test_writes_and_syncs_are_refused_and_the_connection_continues(op: Op, reque
     bob = reader(member)
     bob.send(op, request_)
     [(header, body)] = bob.receive()
-    assert (header.err, header.zxid) == (ErrorCode.NOT_READ_ONLY, member.replica.machine.zxid)
-    assert body == (encode_multi_failure([ErrorCode.NOT_READ_ONLY]) if op == Op.MULTI else b"")
+    assert (header.err, header.zxid, body) == (ErrorCode.NOT_READ_ONLY, member.replica.machine.zxid, b"")
     assert get(bob) == (0, b"old")
     member.regain_quorum()
     assert member.replica.machine.digest == before

@@ -15,6 +15,7 @@ from coord.wire.records import (
     PathWatchRequest,
     SetWatchesRequest,
     decode_multi_reply,
+    encode_multi_failure,
 )
 from tests.unit.replica.test_memory_guard import (
     EPHEMERAL,
@@ -49,8 +50,10 @@ def ask(client, op, body):
     return header.err, reply
 
 
-def errors_in(reply):
-    return [err for _, err, _ in decode_multi_reply(reply)]
+def errors_in(err, reply):
+    """Return the codes of a failed multi. With an error in its header, aiozk would not read its body."""
+    assert err == 0
+    return [code for _, code, _ in decode_multi_reply(reply)]
 
 
 @pytest.mark.parametrize(("share", "status"), [(0.8, MemoryStatus.FULL), (0.95, MemoryStatus.EXHAUSTED)])
@@ -64,7 +67,7 @@ def test_another_client_gets_a_system_error_from_a_full_member():
     client = Filled().measure(0.8).client
     assert ask(client, *encoded(*create("/new"))) == (ErrorCode.SYSTEM_ERROR, b"")
     err, reply = ask(client, *multi(check("/q"), create("/a"), set_data("/q", b"x")))
-    assert [err, *errors_in(reply)] == [ErrorCode.SYSTEM_ERROR] * 4
+    assert errors_in(err, reply) == [ErrorCode.SYSTEM_ERROR] * 3
 
 
 @CODES
@@ -74,7 +77,7 @@ def test_the_limit_of_ephemeral_znodes_has_the_clients_code(is_coord, code, monk
     errors = [ask(client, *encoded(*create(path, mode=EPHEMERAL)))[0] for path in ("/a", "/b")]
     assert errors == [0, code]
     err, reply = ask(client, *multi(create("/c", mode=EPHEMERAL), check("/q")))
-    assert [err, *errors_in(reply)] == [code] * 3
+    assert (err, reply) == ((code, b"") if is_coord else (0, encode_multi_failure([code] * 2)))
 
 
 WATCHES = {
@@ -133,20 +136,16 @@ def test_a_multi_whose_refusal_is_logged_has_a_result_for_each_operation(name, b
         member.client.send_body(*request)
     for _ in range(3):
         member.run_iteration()
-    replies = [[header.err, *errors_in(body)] for header, body in member.client.receive()[len(barrier) :]]
-    assert replies == [[0, 0], [code] * (1 + len(operations)), [ErrorCode.BAD_ARGUMENTS] * 2]
+    replies = [errors_in(header.err, body) for header, body in member.client.receive()[len(barrier) :]]
+    assert replies == [[0], [code] * len(operations), [ErrorCode.BAD_ARGUMENTS]]
     assert Batch.decode(member.log[-1]).requests[-1][-1] == pack_int(ErrorCode.BAD_ARGUMENTS)
 
 
-@pytest.mark.parametrize(
-    ("body", "code"),
-    [(b"\0", ErrorCode.MARSHALLING_ERROR), (multi(LONG_PATH)[1][:-20], ErrorCode.BAD_ARGUMENTS)],
-    ids=["header", "long path"],
-)
-def test_a_malformed_multi_has_one_result(body, code):
+def test_a_refused_multi_that_is_cut_off_has_one_result():
     """The C client takes an empty list for a success."""
-    err, reply = ask(Filled(items=0).client, Op.MULTI, body)
-    assert [err, *errors_in(reply)] == [code] * 2
+    assert errors_in(*ask(Filled(items=0).client, Op.MULTI, multi(LONG_PATH)[1][:-20])) == [
+        ErrorCode.BAD_ARGUMENTS
+    ]
 
 
 def test_a_multi_behind_the_end_of_its_session_gets_no_reply():

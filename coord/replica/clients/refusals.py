@@ -1,8 +1,7 @@
 """Gives a refusal the form that its client understands. docs/design/memory_limits.md has the reasons.
 
 ZooKeeper added QUOTAEXCEEDED in 3.7, and older clients crash on it. Only coord's client therefore gets that
-code for a resource limit. The C client reads a list of results from every reply to a multi, and aiozk reads
-nothing after an error in the header.
+code for a resource limit. The C client reads a list of results from every reply to a multi.
 """
 
 from __future__ import annotations
@@ -14,8 +13,9 @@ from coord.errors import ErrorCode
 from coord.internal.logs import fields
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.clients.long_reads import SETS_WATCHES
+from coord.replica.clients.request_limits import count_operations
 from coord.replica.clients.shutdown import ShutdownNotice
-from coord.wire.records import encode_multi_failure
+from coord.wire.records import Op, encode_multi_failure
 
 log = logging.getLogger("coord.server")
 
@@ -42,11 +42,9 @@ def code_for(client: RefusedClient, code: int) -> int:
     return code if is_understood else ErrorCode.SYSTEM_ERROR
 
 
-def reply_to_multi(client: RefusedClient, code: int, operations: int) -> tuple[int, bytes]:
-    """Return the header's code and the body for a refused multi. Other clients get an ordinary failed one."""
-    if client.shutdown_notice.is_for_coord:
-        return code, b""
-    return 0, encode_multi_failure([code] * operations)
+def results_for(op: int, body: bytes, code: int) -> bytes:
+    """Return the body of the reply to a refused write. Only that of a multi has one."""
+    return encode_multi_failure([code] * count_operations(body)) if op == Op.MULTI else b""
 
 
 def refuse_watch(client: RefusedClient, xid: int, op: int, received_at: int) -> None:

@@ -14,7 +14,7 @@ from typing import Final
 from coord.state.machine import Machine
 
 SERIES_MAX: Final = 3
-"""A further series also bars the session, because in a slow round of many servers each refusal is one."""
+"""More series than this bar the session, because a slow round of many servers never forms a long one."""
 REMEMBERED_TIMEOUTS: Final = 10
 """Earlier refusals no longer count once the client has been absent for this many timeouts."""
 

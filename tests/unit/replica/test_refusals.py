@@ -15,7 +15,6 @@ from coord.wire.records import (
     PathWatchRequest,
     SetWatchesRequest,
     decode_multi_reply,
-    encode_multi_failure,
 )
 from tests.unit.replica.test_memory_guard import (
     EPHEMERAL,
@@ -51,9 +50,10 @@ def ask(client, op, body):
 
 
 def errors_in(err, reply):
-    """Return the codes of a failed multi. With an error in its header, aiozk would not read its body."""
-    assert err == 0
-    return [code for _, code, _ in decode_multi_reply(reply)]
+    """Return the codes in a multi's results. Unless its header also has the code, kazoo raises nothing."""
+    codes = [code for _, code, _ in decode_multi_reply(reply)]
+    assert err == codes[0]
+    return codes
 
 
 @pytest.mark.parametrize(("share", "status"), [(0.8, MemoryStatus.FULL), (0.95, MemoryStatus.EXHAUSTED)])
@@ -77,7 +77,7 @@ def test_the_limit_of_ephemeral_znodes_has_the_clients_code(is_coord, code, monk
     errors = [ask(client, *encoded(*create(path, mode=EPHEMERAL)))[0] for path in ("/a", "/b")]
     assert errors == [0, code]
     err, reply = ask(client, *multi(create("/c", mode=EPHEMERAL), check("/q")))
-    assert (err, reply) == ((code, b"") if is_coord else (0, encode_multi_failure([code] * 2)))
+    assert errors_in(err, reply) == [code] * 2
 
 
 WATCHES = {

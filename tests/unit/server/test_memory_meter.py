@@ -26,7 +26,7 @@ def test_freed_buffers_do_not_count():
     assert len(buffers) == 12
 
 
-def test_a_steady_server_is_trimmed_rarely_and_a_change_at_once():
+def test_the_heap_is_trimmed_rarely_unless_no_memory_is_free():
     trimmed_at = []
 
     class System(LimitedMemory):
@@ -36,7 +36,7 @@ def test_a_steady_server_is_trimmed_rarely_and_a_change_at_once():
     system = System(limit=100 * MIB)
     meter = MemoryMeter(SpareMemory(system, Config()))
     replica = Member().replica
-    for second, share in enumerate([70] * 5 + [77] * 200 + [79] * 9 + [70, 79], start=-5):
+    for second, share in enumerate([70] * 5 + [77] * 25 + [93] * 3 + [84] * 5, start=-5):
         system.own_use = share * MIB
         meter.measure(replica, 1000 * (second + 5))
-    assert trimmed_at == [0, 1, 2, 4, 8, 16, 32, 64, 124, 184, 200, 201, 202, 204, 208, 210]
+    assert trimmed_at == [0, 10, 20, 25, 26, 27]

@@ -6,7 +6,7 @@ import math
 import random
 import re
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Container
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,6 +35,8 @@ OTHER_ZNODES = 5
 """The root, /data, and the server's own three."""
 SAVE_OUT_OF_MEMORY = "too much data has changed during the save"
 """A save may fail in this way, for example while a follower applies the log that it has missed."""
+CHILD_ENDED = "the server has ended the child process"
+"""While the data grows, a child that had room at its start can lose it. The server then saves by itself."""
 FULL = "the data fills the memory"
 """Saves and catch-ups raise the use above 78%. Rewrites still pass then, and no member may be exhausted."""
 
@@ -184,12 +186,13 @@ async def survive_each_step(scenario: Scenario, backup: Path) -> None:
         print("the saves took", await until_all_have_saved(ensemble), "s")
 
 
-async def check_members(ensemble: EnsembleProcesses, count: int) -> None:
+async def check_members(ensemble: EnsembleProcesses, count: int, excused: Container[str] = ()) -> None:
     for member in ensemble.ids:
         async with ensemble.connect(member) as zk:
             await zk.sync()
             assert (await zk.exists("/data")).num_children == count
         errors = [error for error in snapshot_history(ensemble, member).errors if FULL not in error]
+        errors = [error for error in errors if error not in excused]
         assert [error for error in errors if SAVE_OUT_OF_MEMORY not in error] == []
         print(f"member {member}: {len(errors)} saves have run out of memory")
     await ensemble.until_equal()
@@ -205,9 +208,11 @@ async def test_members_at_75_percent_of_their_limits_survive(tmp_path: Path, siz
             scenario = Scenario(ensemble, groups, writer)
             async with scenario.step("filling"):
                 await scenario.fill()
+            errors = [error for member in ensemble.ids for error in snapshot_history(ensemble, member).errors]
+            ended_while_filling = [error for error in errors if CHILD_ENDED in error]
             async with background_task(lambda: writer.rewrite(MB)):
                 await survive_each_step(scenario, tmp_path / "backup")
-            await check_members(ensemble, writer.count)
+            await check_members(ensemble, writer.count, ended_while_filling)
     config = tmp_path / "restored.cfg"
     config.write_text(f"dataDir={tmp_path / 'restored'}\nclientPort={ensemble.port(1)}\n")
     restored = await run_coord("restore", tmp_path / "backup", config)

@@ -179,7 +179,13 @@ async def survive_each_step(scenario: Scenario, backup: Path) -> None:
         scenario.writer.pause_at = math.inf
     async with scenario.step("a burst of writes without the follower"):
         assert await ensemble.stop(follower) == 0
+        leader = await ensemble.leader()
+        stopped_at = await ensemble.zxid(leader)
         await outrun_log(ensemble)
+        await ensemble.until(
+            lambda: max(snapshot_history(ensemble, leader).saves, default=0) > stopped_at,
+            "a snapshot that the follower lacks",
+        )
     async with scenario.step("a catch-up by snapshot"):
         assert await scenario.catch_up(follower) > 0
     async with scenario.step("snapshots after the catch-up"):

@@ -90,13 +90,17 @@ class Crowd:
 @pytest.mark.slow
 @layouts
 async def test_the_limit_holds_with_many_contenders(hosts: str, layout: Layout) -> None:
-    inside, most, tokens = 0, 0, []
+    """Simultaneous holders on different connections can enter in any order, so only their tokens can cross."""
+    inside, most, grants = 0, 0, []
 
     async def contend(zk: Client, permits: int) -> None:
         nonlocal inside, most
         for _ in range(3):
+            before_request = [token for token, _ in grants]
             async with Semaphore(zk, PATH, 3, layout=layout).acquire(permits) as lease:
-                tokens.append(lease.token)
+                assert all(token < lease.token for token in before_request)
+                assert all(token < lease.token for token, held in grants if held + permits > 3)
+                grants.append((lease.token, permits))
                 inside += permits
                 most = max(most, inside)
                 assert inside <= 3
@@ -108,8 +112,7 @@ async def test_the_limit_holds_with_many_contenders(hosts: str, layout: Layout) 
         for index in range(12):
             nursery.start_soon(contend, (one, two)[index % 2], 1 + (index % 3 == 0))
     assert most == 3
-    assert len(tokens) == 36
-    assert tokens == sorted(set(tokens))  # the tokens always increase
+    assert len(grants) == len({token for token, _ in grants}) == 36
 
 
 @layouts

@@ -38,11 +38,11 @@ def check_grant(proxy: Proxy, check: Callable[[], object]) -> bool:
     """
     portal = proxy._portal
     if embedded_servers.running:  # A test's results must not depend on its speed.
-        return bool(proxy._factory.call_in_trio(portal, check))
+        return bool(proxy._call_in_trio(check))
     is_fresh = continuous_seconds() - _last_switch.ended_at < FRESH_CHECK_SECONDS
     if is_fresh and _last_switch.portal is portal and portal.is_caught_up and not check():
         return False
-    result = proxy._factory.call_in_trio(portal, check)
+    result = proxy._call_in_trio(check)
     _last_switch.portal = portal
     _last_switch.ended_at = continuous_seconds()
     return bool(result)

@@ -383,9 +383,10 @@ def test_a_claim_in_progress_is_refunded(scene):
 @pytest.mark.parametrize("in_task", [False, True])
 def test_a_take_inside_the_block_of_an_item_is_an_ordinary_call(service, in_task):
     async def function(grant):
-        async with service.queue.take():
+        async with service.queue.take() as item:
             await grant.wait_stopping()
             await (service.with_tasks(partial(service.sleep, 0), service.take) if in_task else service.take())
+            await item.consume().commit()
         await service.take()
 
     service.put("1", "2", "3")

@@ -465,6 +465,7 @@ def test_a_take_inside_the_function_of_run_is_an_ordinary_call(consumer):
     async def work(item):
         await consumer.grants[0].wait_stopping()
         await consumer.take(wait=False)
+        await item.consume().commit()
 
     consumer.put("1", "2")
     consumer.start(lambda _: consumer.queue.run(work))

@@ -90,7 +90,7 @@ class Crowd:
 @pytest.mark.slow
 @layouts
 async def test_the_limit_holds_with_many_contenders(hosts: str, layout: Layout) -> None:
-    """Simultaneous holders on different connections can enter in any order, so only their tokens can cross."""
+    """Simultaneous holders on different connections can enter in any order, whatever their tokens."""
     inside, most, grants = 0, 0, []
 
     async def contend(zk: Client, permits: int) -> None:

@@ -657,6 +657,13 @@ async def completed_turn(c: Any, zk: Any) -> None:
         async with c.Once(other, "/migrations").turn("v1", wait=False) as grant:
             assert grant is None
         assert await c.Once(other, "/migrations").run(migrate, "v1") is None
+        refusal = ""
+        try:
+            async with c.Once(other, "/migrations").turn("v2", wait=False):
+                pass
+        except c.WouldBlock as error:
+            refusal = str(error)
+        assert "busy with the requested turn" in refusal
 
 
 async def invalid_config(c: Any, zk: Any) -> None:

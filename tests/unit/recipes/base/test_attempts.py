@@ -197,11 +197,12 @@ async def test_a_worker_that_looks_up_a_completed_turn_does_not_make_the_job_bus
 
 
 @pytest.mark.parametrize("parallel", [False, True])
-async def test_a_timeout_of_zero_raises_while_another_worker_runs_the_same_turn(zk, parallel):
+async def test_an_attempt_raises_while_another_worker_runs_the_same_turn(zk, parallel):
     job = Once(zk, PATH, parallel=parallel)
     async with others() as nursery:
         await nursery.start(hold, job.turn("monday"))
-        assert await enter(job.turn("monday", wait=False)) is None
+        with pytest.raises(trio.WouldBlock, match="busy with the requested turn"):
+            await enter(job.turn("monday", wait=False))
         with pytest.raises(trio.TooSlowError, match="busy with the requested turn"):
             await enter(job.turn("monday", timeout=0))
 

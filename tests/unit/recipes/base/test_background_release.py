@@ -138,9 +138,9 @@ async def test_constant_releases_do_not_delay_an_attempt_of_once(hosts, zk):
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(keep_the_janitor_busy)
-        with trio.fail_after(1):
-            async with Once(zk, "/job").turn("today", wait=False) as grant:
-                assert grant is None
+        with trio.fail_after(1), pytest.raises(trio.WouldBlock, match="busy with the requested turn"):
+            async with Once(zk, "/job").turn("today", wait=False):
+                pytest.fail("the turn is still running")
         nursery.cancel_scope.cancel()
 
 

@@ -235,8 +235,9 @@ async def test_a_nested_parallel_turn_does_not_pass_the_worker_that_runs_it(zk):
 
     async with job.turn("monday"), trio.open_nursery() as nursery:
         await nursery.start(run_tuesday)
-        async with job.turn("tuesday", wait=False) as grant:
-            assert grant is None
+        with pytest.raises(trio.WouldBlock, match="busy with the requested turn"):
+            async with job.turn("tuesday", wait=False):
+                pytest.fail("the turn is still running")
         nursery.cancel_scope.cancel()
 
 

@@ -76,22 +76,23 @@ async def test_after_a_failure_or_crash_the_next_worker_does_it(hosts: str, zk: 
 
 
 @pytest.mark.slow
-async def test_a_worker_that_does_not_wait_relies_only_on_one_with_the_same_turn(
-    hosts: str, zk: Client
-) -> None:
+async def test_a_worker_that_does_not_wait_relies_on_no_running_turn(hosts: str, zk: Client) -> None:
     for parallel in (False, True):
         mine = Once(zk, f"{PATH}/{parallel}", parallel=parallel)
         async with coord.connect(hosts, timeout=30) as other:
             async with Once(other, mine.path).turn("monday") as grant:
                 assert grant
-                async with mine.turn("monday", wait=False) as same:
-                    assert same is None
+                with pytest.raises(trio.WouldBlock, match=f"{mine.path} is busy with the requested turn"):
+                    async with mine.turn("monday", wait=False):
+                        pytest.fail("monday may still fail")
                 with pytest.raises(trio.WouldBlock, match=f"{mine.path} is busy with another turn"):
                     async with mine.turn("tuesday", wait=False):
                         pytest.fail("somebody is at monday")
                 with pytest.raises(trio.TooSlowError):
                     async with mine.turn("monday", timeout=1):
                         pytest.fail("there is somebody at it")
+            async with mine.turn("monday", wait=False) as grant:
+                assert grant is None
             async with mine.turn("tuesday", wait=False) as grant:
                 assert grant
 

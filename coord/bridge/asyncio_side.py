@@ -61,7 +61,7 @@ from coord.bridge.proxy import (
 from coord.internal.api.callbacks import NotStarted, call_async, check_async
 from coord.internal.api.proxy_markers import delivers_results_first, holds_grant, outlasts_stop_requests
 from coord.internal.api.usage_hints import WITH_HINT
-from coord.recipes.base.exit_status import is_deliberate_exit
+from coord.recipes.base.exit_status import in_job, is_deliberate_exit
 
 T = TypeVar("T")
 
@@ -454,20 +454,20 @@ class _AsyncioCallback(AwaitedCallback):
         assert self._task is not None
         if cancelled is not None and (self._task.cancelled() or isinstance(self._task.exception(), Stopped)):
             raise cancelled
-        result = self._outcome_of_item(cancelled) if self._has_item else self._task.result()
+        result = self._outcome_of_item() if self._has_item else self._task.result()
+        is_recorded = self._has_item or in_job.get()
+        if cancelled is not None and self._was_cut and is_recorded:
+            raise cancelled  # it has caught its cancellation, and may be incomplete
         if self._exit is not None:
             raise self._exit
         return result
 
-    def _outcome_of_item(self, cancelled: BaseException | None) -> Any:
+    def _outcome_of_item(self) -> Any:
         assert self._task is not None
         try:
-            result = self._task.result()
+            return self._task.result()
         except asyncio.CancelledError as error:  # it would end `Queue.run` as if that had been cancelled
             raise RuntimeError(f"{self.name} was cancelled, but not by coord") from error
-        if cancelled is not None and self._was_cut:  # it has caught its cancellation, and may be incomplete
-            raise cancelled
-        return result
 
     def stop(self) -> None:
         if not self._mailbox.put(self._cancel):

@@ -148,12 +148,14 @@ def test_a_turn_in_a_thread(zk: blocking.Client, last_step: Callable[..., object
         assert (grant is None) == is_done
 
 
-def test_a_completed_job_is_recorded_although_its_asyncio_worker_is_cancelled(server: str) -> None:
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_a_cancelled_asyncio_worker_records_only_a_completed_job(server: str, is_cut: bool) -> None:
     async def main() -> None:
         async def work(_: object) -> None:
             worker.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.Event().wait()
+            if is_cut:
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.Event().wait()
 
         async with asyncio.timeout(WAIT_SECONDS), aio.connect(server, **NO_EXPIRY) as zk:
             timetable, once = aio.Timetable(zk, "/jobs"), aio.Once(zk, "/once")
@@ -162,11 +164,27 @@ def test_a_completed_job_is_recorded_although_its_asyncio_worker_is_cancelled(se
                 worker = asyncio.create_task(run())
                 await asyncio.wait([worker])
                 assert worker.cancelled()
-            assert [entry.outcome for entry in await timetable.history("report")] == ["done"]
+            outcomes = [entry.outcome for entry in await timetable.history("report")]
+            assert ("done" not in outcomes) == is_cut
             async with once.turn("monday") as grant:
-                assert grant is None
+                assert (grant is not None) == is_cut
 
     asyncio.run(main())
+
+
+def test_a_leader_that_catches_its_cancellation_still_has_a_result(server: str) -> None:
+    async def main() -> object:
+        async def serve(_: object) -> str:
+            election.stop()
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+            return "summary"
+
+        async with asyncio.timeout(WAIT_SECONDS), aio.connect(server, **NO_EXPIRY) as zk:
+            election = aio.Election(zk, "/leader")
+            return await election.run(serve)
+
+    assert asyncio.run(main()) == "summary"
 
 
 @pytest.mark.slow

@@ -159,6 +159,20 @@ async def test_starting_with_an_empty_znode(zk: Client) -> None:
         assert users.value == []  # empty data is valid for this parser
 
 
+async def test_an_emptied_znode_does_not_start_with_the_default(zk: Client) -> None:
+    await zk.create(PATH, b'{"payments": false}', make_parents=True)
+    await zk.set(PATH, b"")
+    with pytest.raises(json.JSONDecodeError) as caught:
+        async with watch_config(zk, PATH, default={"payments": True}):
+            pytest.fail("entered")
+    assert f"{PATH} has invalid data" in caught.value.__notes__[0]
+    async with watch_config(zk, PATH, bytes.split, default=[b"guest"]) as users:
+        assert users.value == []
+    await zk.delete(PATH)
+    async with watch_config(zk, PATH, default={"payments": True}) as config:
+        assert config.value == {"payments": True}
+
+
 @pytest.mark.parametrize("parse", [json.loads, int])
 async def test_the_log_does_not_quote_invalid_data(
     zk: Client, caplog: pytest.LogCaptureFixture, parse: Callable[[bytes], int]

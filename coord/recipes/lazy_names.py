@@ -32,7 +32,7 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.kafka.move_plans": "Move",
     "coord.recipes.kafka.partition_grant": "PartitionGrant",
     "coord.recipes.kafka.partition_rules": "assign",
-    "coord.recipes.kafka.records": "BrokerInfo Listener PartitionState TopicPartition TopicRecord",
+    "coord.recipes.kafka.records": "NO_LEADER BrokerInfo Listener PartitionState TopicPartition TopicRecord",
     "coord.recipes.kafka.recovery_plans": "RecoveryPlan",
     "coord.recipes.kafka.removals": "ReplicaRemoval",
     "coord.recipes.kafka.reports": "ClusterReport PartitionReport",

@@ -20,12 +20,15 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextvars import copy_context
 from functools import lru_cache, partial, update_wrapper, wraps
 from types import CodeType, FunctionType, MethodType, coroutine
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any, Final, Generic, ParamSpec, TypeVar
 
 import trio
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+BRIDGED_FUNCTION: Final = "_bridged_function"
+"""The attribute in which a callback that the bridge has adapted for trio keeps the user's function."""
 
 
 class NotAwaitable(TypeError):
@@ -63,6 +66,16 @@ def check_synchronous(fn: object, api: str) -> None:
         raise TypeError(f"{api} requires a synchronous function, got {fn!r}")
     if inspect.iscoroutinefunction(fn):
         raise not_synchronous(fn, api)
+
+
+def check_not_generator(fn: object, api: str) -> None:
+    """Raise TypeError if `fn` is a generator function, whose call would return without running its body."""
+    fn = getattr(fn, BRIDGED_FUNCTION, fn)
+    if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
+        raise TypeError(
+            f"{api} requires a function that does its work before it returns, got the generator function "
+            f"{fn!r}: pass a function that iterates over it"
+        )
 
 
 def not_synchronous(fn: object, api: str) -> TypeError:

@@ -43,6 +43,28 @@ def test_a_recipe_that_is_no_context_manager_names_its_blocks(api: Any, name: st
     assert not isinstance(recipe, AbstractContextManager | AbstractAsyncContextManager)
 
 
+@pytest.mark.parametrize("api", [aio, blocking])
+@pytest.mark.parametrize(("args", "given"), [(["jobs"], "str"), ([None, "/a"], "NoneType, str"), ([], "")])
+def test_a_missing_client_is_not_blamed_on_trio(api: Any, args: list[Any], given: str) -> None:
+    with pytest.raises(TypeError, match=rf"as its first argument, got Lock\({given}\): write") as caught:
+        api.Lock(*args)
+    assert "trio" not in str(caught.value)
+
+
+@in_all_flavors
+def test_limiters_are_separate_arguments(api: Any) -> None:
+    limiter = api.RateLimiter(unused_client(api), "/a", limit=1, period=1)
+    with pytest.raises(TypeError, match=r"write MultiRateLimiter\(\*limiters\)"):
+        api.MultiRateLimiter([limiter])
+    assert isinstance(api.MultiRateLimiter(limiter), api.MultiRateLimiter)
+
+
+@in_all_flavors
+def test_the_id_of_a_missing_leader_is_exported(api: Any) -> None:
+    assert api.NO_LEADER == -1
+    assert "NO_LEADER" in api.__all__
+
+
 def test_a_mixin_can_make_an_election_a_context_manager() -> None:
     class Mixin:
         def __enter__(self) -> str:

@@ -7,6 +7,7 @@ import math
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
+from contextvars import copy_context
 from functools import partial
 
 import pytest
@@ -138,6 +139,44 @@ def test_an_explicit_consumption_counts(zk, consume, caplog):
     assert WARNING not in caplog.text
 
 
+def test_a_consumption_that_was_only_prepared_does_not_count(zk):
+    election = blocking.Election(zk, "/election")
+
+    def serve(term):
+        with blocking.Queue(zk, "/queue").take() as item:
+            writes = item.consume()
+            election.stop()
+            if not term.stopping:
+                writes.commit()
+
+    election.run(serve)
+    assert not is_done(zk, "take")
+
+
+@each_block
+@pytest.mark.parametrize("report", ["stopping", "wait_stopping"])
+def test_a_helper_thread_that_sees_the_failure_of_its_function(zk, kind, report):
+    helpers = []
+    is_inside, has_failed = threading.Event(), threading.Event()
+
+    def body(term):
+        is_inside.set()
+        assert has_failed.wait(WAIT_SECONDS)
+        assert REPORTS_IN_THREADS[report](term)
+
+    def serve(term):
+        helpers.append(pool.submit(copy_context().run, work_in_thread, zk, kind, partial(body, term)))
+        assert is_inside.wait(WAIT_SECONDS)
+        raise Done
+
+    with ThreadPoolExecutor() as pool:
+        with pytest.raises(Done):
+            blocking.Election(zk, "/election").run(serve)
+        has_failed.set()
+        helpers[0].result()
+    assert not is_done(zk, kind)
+
+
 def test_the_repetition_counts_as_a_try(zk):
     stop_leader_in_thread(zk, "take", lambda term: term.stopping)
     with blocking.Queue(zk, "/queue").take(wait=False) as item:
@@ -209,26 +248,29 @@ def in_timetable(zk, fn):
 
 
 @each_block
-@pytest.mark.parametrize("sees_loss", [True, False])
+@pytest.mark.parametrize("step", ["sees the loss", "logs after the loss", "sees no loss"])
 @pytest.mark.parametrize(
     "call", [in_partitioner, in_controller, in_partition_leader, in_job, in_consumer, in_timetable]
 )
-def test_the_loss_of_each_kind_of_function(zk, kind, call, sees_loss):
+def test_the_loss_of_each_kind_of_function(zk, kind, call, step):
     has_ended = threading.Event()
 
     def function(held, path):
-        def see_loss():
-            zk._portal.call(zk._real.delete, path)  # the loss may cancel an ordinary call
-            wait_until(lambda: held.lost)
+        def body():
+            if step != "sees no loss":
+                zk._portal.call(zk._real.delete, path)  # the loss may cancel an ordinary call
+                wait_until(lambda: "lost" in repr(held))
+            if step != "logs after the loss":
+                assert held.lost == (step == "sees the loss")
 
-        work_in_thread(zk, kind, see_loss if sees_loss else lambda: held.lost)
+        work_in_thread(zk, kind, body)
         has_ended.set()
         raise Done
 
     with suppress(Done, ExceptionGroup):
         call(zk, function)
     assert has_ended.is_set()
-    assert is_done(zk, kind) != sees_loss
+    assert is_done(zk, kind) == (step != "sees the loss")
 
 
 @each_block

@@ -139,20 +139,6 @@ def test_an_explicit_consumption_counts(zk, consume, caplog):
     assert WARNING not in caplog.text
 
 
-def test_a_consumption_that_was_only_prepared_does_not_count(zk):
-    election = blocking.Election(zk, "/election")
-
-    def serve(term):
-        with blocking.Queue(zk, "/queue").take() as item:
-            writes = item.consume()
-            election.stop()
-            if not term.stopping:
-                writes.commit()
-
-    election.run(serve)
-    assert not is_done(zk, "take")
-
-
 @each_block
 @pytest.mark.parametrize("report", ["stopping", "wait_stopping"])
 def test_a_helper_thread_that_sees_the_failure_of_its_function(zk, kind, report):

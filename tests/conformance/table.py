@@ -23,7 +23,7 @@ NOT_RECIPES = {
         Member Participant PendingItem QueueStatus
         PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord
         ClusterReport Move PartitionReport Retry TopicsView Updated ReplicaRemoval RecoveryPlan
-        assign znode_name""",
+        assign znode_name NO_LEADER""",
     "decorators, which use a recipe that is checked": "with_lock with_lock_or_skip with_semaphore",
 }
 """The other names in `recipes.__all__`, by kind."""

@@ -482,6 +482,7 @@ def test_a_leader_resigns_cleanly(server: EmbeddedServer, zk: Client, program: s
         wait = "await " if "async def" in text else ""
         text = text.replace('print("leading"', 'globals().update(term=term, jobs=jobs); print("leading"')
         steps = rf"\1os.kill(os.getpid(), signal.SIGTERM); {wait}term.wait_stopping(); {wait}jobs.size()"
+        steps += "; item.consume()"  # the item has seen the stop, so it has to say that it is done
         script = Script(work.sub(steps, text), server.connect_string)
         assert script.ends() == (0, "leading\ncleaning up\n", "")
         with jobs.take(wait=False) as item:

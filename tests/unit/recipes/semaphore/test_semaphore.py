@@ -91,7 +91,9 @@ class Crowd:
 @layouts
 async def test_the_limit_holds_with_many_contenders(hosts: str, layout: Layout) -> None:
     """Simultaneous holders on different connections can enter in any order, whatever their tokens."""
-    inside, most, grants = 0, 0, []
+    inside = 0
+    most = 0
+    grants = []
 
     async def contend(zk: Client, permits: int) -> None:
         nonlocal inside, most

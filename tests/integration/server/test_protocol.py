@@ -1251,8 +1251,9 @@ def configured(
     return ServerProcess(tmp_path_factory.mktemp("configured"), config, properties=properties)
 
 
-def test_ttls_are_off_unless_extended_types_are_on(tmp_path_factory: pytest.TempPathFactory) -> None:
-    with configured(tmp_path_factory) as process, RawClient.open(process.port) as zk:
+def test_ttls_are_off_if_extended_types_are_off(tmp_path_factory: pytest.TempPathFactory) -> None:
+    properties = {"extendedTypesEnabled": "false"}
+    with configured(tmp_path_factory, None, properties) as process, RawClient.open(process.port) as zk:
         assert zk.create("/a", flags=5, op=Op.CREATE_TTL, ttl_ms=1000).err == ErrorCode.UNIMPLEMENTED
         assert zk.create("/a", flags=4, op=Op.CREATE_CONTAINER).err == 0
 

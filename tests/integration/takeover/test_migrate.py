@@ -18,10 +18,11 @@ from tests.unit.takeover.small_snapshots import STATS, member
 
 
 @pytest.mark.java
-async def test_zookeeper_starts_from_what_coord_has_written(tmp_path: Path) -> None:
+@pytest.mark.parametrize("types", [{}, {"extendedTypesEnabled": "true"}], ids=["default", "TTLs"])
+async def test_zookeeper_starts_from_what_coord_has_written(tmp_path: Path, types: dict[str, str]) -> None:
+    """The sample's TTL znode survives, whether or not TTLs are enabled."""
     contents = unpacked(SAMPLE, tmp_path)
-    cfg = zoo_cfg(tmp_path)
-    types = {"extendedTypesEnabled": "true"}
+    cfg = zoo_cfg(tmp_path, extra="\n".join(f"{key}={value}" for key, value in types.items()))
     server = ZooKeeperProcess(tmp_path / "back", implementation=Implementation.ZOOKEEPER, properties=types)
     assert main(["migrate", str(tmp_path), cfg]) == 0
     assert main(["migrate", cfg, "--to-zookeeper", str(tmp_path / "back" / "data")]) == 0

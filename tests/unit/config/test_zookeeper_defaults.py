@@ -73,7 +73,7 @@ SUPPORTED = {
         "", {SUPER: SUPER, "a" + SUPER: "a" + SUPER, "": ""}
     ),
     "enforceQuota": InSource(False, PROTECTS, ("",)),
-    "extendedTypesEnabled": InSource(False, GET_BOOLEAN),
+    "extendedTypesEnabled": InSource(False, GET_BOOLEAN | {"": True}),  # an empty value means the default
     "4lw.commands.whitelist": InSource(
         frozenset({"srvr"}),
         {
@@ -121,6 +121,7 @@ OTHER_DEFAULTS = {
     "snapSizeLimitInKb": "a start of coord reads the log after the last snapshot into memory",
     "admin.enableServer": "a port that asks for no password is open only to those who want it",
     "znode.container.maxPerMinute": "locks on more than 167 new paths per second would fill the server",
+    "extendedTypesEnabled": "a program that works with a local server must also work with any other",
     "db.autocreate": "a voter that has lost its disk must not vote for an empty tree",
 }
 """Keys whose default differs on purpose, with the reason."""

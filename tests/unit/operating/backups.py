@@ -33,13 +33,13 @@ def a_state() -> Applier:
     return state
 
 
-def zoo_cfg(directory: Path, my_id: int = 0) -> str:
-    """The configuration of a member, or of a standalone server."""
+def zoo_cfg(directory: Path, my_id: int = 0, *, extra: str = "") -> str:
+    """The configuration of a member, or of a standalone server. `extra` is appended to it."""
     data = directory / str(my_id)
     data.mkdir(exist_ok=True)
     (data / "myid").write_text(str(my_id))
     path = directory / f"{my_id}.cfg"
-    path.write_text(f"dataDir={data}\nclientPort=1\n{MEMBERS if my_id else ''}")
+    path.write_text(f"dataDir={data}\nclientPort=1\n{MEMBERS if my_id else ''}{extra}")
     return str(path)
 
 

@@ -126,7 +126,7 @@ class Member:
         voters = {1} if alone else {1, 2, 3}
         epochs = epochs or Epochs(epoch, epoch)
         peer = Peer(1, Majority(voters), last_zxid=last_zxid, epochs=epochs, ends=ends)
-        defaults: dict[str, Any] = {"tick_time_ms": 1000, "extended_types_enabled": True}
+        defaults: dict[str, Any] = {"tick_time_ms": 1000}
         self.replica = Replica(Config(**(defaults | settings)), peer, Machine(), history, secret=b"s" * 32)
         self.replica.context.wall_ms = 1_700_000_000_000
         self.writing: WriteBatch | None = None

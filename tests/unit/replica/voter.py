@@ -66,7 +66,7 @@ class Voter(Member):
         members = {
             member: settings_of.Member("127.0.0.1", 1000 + member, 2000 + member) for member in (1, 2, 3)
         }
-        defaults: dict[str, Any] = {"tick_time_ms": 1000, "extended_types_enabled": True}
+        defaults: dict[str, Any] = {"tick_time_ms": 1000}
         defaults |= {"members": members, "my_id": ME}
         self.replica = Replica(Config(**(defaults | settings)), peer, Machine(), secret=b"s" * 32)
         self.replica.context.wall_ms = 1_700_000_000_000

@@ -6,12 +6,14 @@ import re
 from pathlib import Path
 
 import pytest
+import trio
 
 import coord
 from coord.__main__ import main
 from coord.operating.takeover.coord_files import new_token
 from coord.operating.takeover.zookeeper_files import read_state
 from coord.replica.clients.passwords import zookeeper_password
+from coord.state.tree import CONTAINER
 from coord.storage import metadata_files
 from coord.testing import embedded_ensemble, embedded_server
 from tests.unit.operating.backups import zoo_cfg
@@ -97,7 +99,8 @@ def test_a_member_is_seeded_from_its_own_files(tmp_path: Path, capsys: pytest.Ca
 @pytest.mark.slow
 def test_rollback_to_zookeeper(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     unpacked(SAMPLE, tmp_path)
-    cfg, back = zoo_cfg(tmp_path), tmp_path / "back"
+    cfg = zoo_cfg(tmp_path, extra="extendedTypesEnabled=true")
+    back = tmp_path / "back"
     assert main(["migrate", str(tmp_path), cfg]) == 0
     assert main(["migrate", cfg, "--to-zookeeper", str(back)]) == 0
     before, after = read_state(tmp_path), read_state(next(back.glob("version-2/snapshot.*")))
@@ -108,6 +111,57 @@ def test_rollback_to_zookeeper(tmp_path: Path, capsys: pytest.CaptureFixture[str
     capsys.readouterr()
     assert main(["migrate", cfg, "--to-zookeeper", str(back)]) == 1
     assert "version-2 already contains data; move it away" in capsys.readouterr().err
+
+
+async def lifetimes_after_rollback(directory: Path, line: str, ttl_paths: list[str]) -> dict[str, int | None]:
+    """Export a container and TTL znodes with this line in zoo.cfg, and return each one's lifetime."""
+    cfg = zoo_cfg(directory, extra=line)
+    async with (
+        embedded_server(data_dir=directory / "0") as server,
+        coord.connect(server.connect_string) as zk,
+    ):
+        await zk.create("/container", container=True)
+        for path in ttl_paths:
+            await zk.create(path, ttl=3600)
+    assert main(["migrate", cfg, "--to-zookeeper", str(directory / "back")]) == 0
+    [snapshot] = await trio.Path(directory).glob("back/version-2/snapshot.*")
+    tree = read_state(Path(snapshot)).machine.tree
+    return {path: tree.lifetimes.get(path) for path in tree.nodes.keys() & {"/container", *ttl_paths}}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["", "extendedTypesEnabled=", "extendedTypesEnabled=false"])
+async def test_a_rollback_makes_ttl_znodes_persistent(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], line: str
+) -> None:
+    lifetimes = await lifetimes_after_rollback(tmp_path, line, ["/a", "/b"])
+    assert lifetimes == {"/container": CONTAINER, "/a": None, "/b": None}
+    assert "made 2 TTL znodes persistent" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "option"), [("extendedTypesEnabled=true", ""), ("", "-Dzookeeper.extendedTypesEnabled=true")]
+)
+async def test_a_rollback_keeps_ttls_that_are_enabled_explicitly(
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+    line: str,
+    option: str,
+) -> None:
+    monkeypatch.setenv("SERVER_JVMFLAGS", option)
+    lifetimes = await lifetimes_after_rollback(tmp_path, line, ["/a"])
+    assert lifetimes == {"/container": CONTAINER, "/a": 3_600_000}
+    assert "ZooKeeper deletes 1 TTL znode when it starts" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+async def test_a_rollback_without_ttl_znodes_does_not_mention_them(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert await lifetimes_after_rollback(tmp_path, "", []) == {"/container": CONTAINER}
+    assert "TTL" not in capsys.readouterr().out
 
 
 @pytest.mark.slow

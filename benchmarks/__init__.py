@@ -6,6 +6,7 @@ Each package is a command, such as ``python -m benchmarks.server``:
 - `client` compares the client libraries with kazoo and aiozk.
 - `recipes` compares locks, elections, barriers and queues with kazoo's, and a ``local:`` lock with filelock.
   `recipes.brokers` measures the broker registry with many partitions.
+  `recipes.tenants` measures a gateway's limits with many tenants.
 - `scale` measures large numbers of znodes, sessions, watches and members.
 - `local` compares a lock on a ``local:`` server with file locks and Postgres locks.
 - `report` generates the tables of the manual from the results in ``data/``.

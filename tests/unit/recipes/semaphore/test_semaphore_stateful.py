@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import trio
 
 from coord import ConnectionLost
-from recipes import CURATOR, KAZOO, Layout, PermitLost, Semaphore
+from coord.limits import CONTAINER_CHECK_INTERVAL_MS
+from recipes import CURATOR, KAZOO, Layout, PermitLost, Semaphore, SemaphoreMismatch
 from tests.unit.recipes.faults import FAULTS, Member, Step, World, stateful
 
 PATH = "/sem"
@@ -88,3 +91,98 @@ async def test_random_histories_are_valid(world: World, steps: list[Step]) -> No
 @stateful(*ACTIONS, *FAULTS, steps=25, examples=8)
 async def test_random_histories_are_valid_in_curators_layout(world: World, steps: list[Step]) -> None:
     await play(world, steps, CURATOR)
+
+
+class TransientHistory:
+    """Callers with different limits share a path. Each process keeps its objects across deletions."""
+
+    def __init__(self, world: World) -> None:
+        self.calls: dict[trio.Event, int] = {}
+        """Maps the event that ends each unfinished call to its caller's limit."""
+        self.inside: dict[trio.Event, int] = {}
+        """Maps the same event to the number of permits that the call holds."""
+        self.stored_limits: list[int] = []
+        """The limits that may have been stored."""
+        self._has_set_limit = False
+        self._world = world
+        self._semaphores: dict[tuple[Member, int, bool], Semaphore] = {}
+
+    async def play(self, step: Step) -> None:
+        member = self._world.members[step.member]
+        limit = 2 + step.number % 3
+        match step.action:
+            case "take" | "take two" | "try" | "take ordinary":
+                member.start(self._contend, member, limit, step.action)
+            case "leave":
+                if self.inside:
+                    list(self.inside)[step.number % len(self.inside)].set()
+            case "set limit":
+                self.stored_limits.append(limit)
+                await Semaphore(self._world.zk, PATH, transient=True).set_limit(limit)
+                self._has_set_limit = True
+            case "idle":
+                await self.idle()
+            case _:
+                await self._world.inflict(step)
+        await self._world.settle()
+
+    async def idle(self) -> None:
+        """End all calls, and let the server scan. It must delete the path unless that stores a limit."""
+        for leave in self.calls:
+            leave.set()
+        await self._world.heal()
+        assert self.calls == {}
+        await trio.sleep(2 * CONTAINER_CHECK_INTERVAL_MS / 1000)
+        stat = await self._world.zk.exists(PATH)
+        assert stat is None or stat.data_length
+        assert stat is None or self.stored_limits
+        assert stat is not None or not self._has_set_limit
+
+    async def _contend(self, member: Member, limit: int, action: str) -> None:
+        is_transient = action != "take ordinary"
+        new = Semaphore(member.zk, PATH, limit, transient=is_transient)
+        semaphore = self._semaphores.setdefault((member, limit, is_transient), new)
+        if not is_transient:
+            self.stored_limits.append(limit)
+        permits = 2 if action == "take two" else 1
+        leave = trio.Event()
+        self.calls[leave] = limit
+        try:
+            with suppress(PermitLost, trio.WouldBlock):
+                async with semaphore.acquire(permits, wait=action != "try"):
+                    self.inside[leave] = permits
+                    try:
+                        self._check_limit()
+                        await leave.wait()
+                    finally:
+                        del self.inside[leave]
+        except ConnectionLost:
+            assert action == "try"
+        except SemaphoreMismatch:
+            assert set(self.stored_limits) - {limit}
+        finally:
+            del self.calls[leave]
+
+    def _check_limit(self) -> None:
+        limits = [self.calls[leave] for leave in self.inside]
+        assert sum(self.inside.values()) <= max(limits + self.stored_limits)
+
+
+async def play_transient(world: World, steps: list[Step]) -> None:
+    history = TransientHistory(world)
+    for step in steps:
+        await history.play(step)
+    await history.idle()
+
+
+TRANSIENT_ACTIONS = ("take", "take", "take two", "take two", "try", "leave", "leave", "idle")
+
+
+@stateful(*TRANSIENT_ACTIONS, *FAULTS, steps=25, examples=10)
+async def test_random_histories_of_transient_callers_are_valid(world: World, steps: list[Step]) -> None:
+    await play_transient(world, steps)
+
+
+@stateful(*TRANSIENT_ACTIONS, "take ordinary", "set limit", *FAULTS, steps=25, examples=8)
+async def test_random_histories_are_valid_if_a_limit_gets_stored(world: World, steps: list[Step]) -> None:
+    await play_transient(world, steps)

@@ -226,8 +226,12 @@ class RateLimiter(RateLimiterPause):
             await self.body(await limiter.acquire())
 
     async def occupy(self):
-        async with self.api.Lock(self.zk, f"{self.path}/waiters", b"1") as grant:  # a waiter that hangs
-            await self.body(grant)
+        """Take the turn of a waiter that is so far away that the others wait a day for it."""
+        ticket = f"{self.path}/waiters/0-1-1-86400000-1-{uuid4().hex}__lock__0000000000"
+        try:
+            await self.body(await self.zk.create(ticket, b"1", ephemeral=True, make_parents=True))
+        finally:
+            self.zk.janitor.delete(ticket)
 
 
 class MultiRateLimiter(RateLimiter):

@@ -222,7 +222,7 @@ OTHER_CALLS = {
         Item.verify Lease.current Lock.contenders Lock.locked Lock.request_release Membership.update
         MultiLease.holders Party.members Queue.aside Queue.put Queue.put_all Queue.put_back Queue.size
         Queue.pending Queue.remove Queue.held Queue.status Queue.force_release Queue.put_back_all
-        Queue.remove_aside RateLimiter.pause Reservation.settle
+        Queue.remove_aside RateLimiter.pause RateLimiter.remaining Reservation.settle
         Queue.put_in ReadLock.contenders ReadLock.locked ReadLock.request_release ReadWriteLock.contenders
         ReadWriteLock.downgrade Run.verify RunTransaction.commit Semaphore.contenders Semaphore.holders
         Semaphore.set_limit ServiceMember.update Term.verify Timetable.history Timetable.jobs Timetable.pause

@@ -160,6 +160,17 @@ async def test_a_semaphore_has_one_line(zk, tasks, layout, permits):
     assert (line.state, line.kind, line.path) == ("waiting", "semaphore", "/s")
 
 
+async def test_a_transient_semaphore_has_its_newest_holders_limit_until_one_is_stored(zk, tasks):
+    for limit in (8, 8, 5):
+        semaphore = Semaphore(zk, "/tenants/ann/slots", limit, transient=True)
+        await tasks.start(hold, semaphore.acquire)
+    with suppress(NoNode):  # as the server does with an idle queue
+        await zk.delete("/tenants/ann/slots-__lock__")
+    assert (await line_with(zk, "3 of 5 permits in use; .*")).kind == "semaphore"
+    await semaphore.set_limit(4)
+    assert (await line_with(zk, "3 of 4 permits in use; .*")).kind == "semaphore"
+
+
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR])
 async def test_the_waiters_of_a_semaphore_without_holders_are_listed(zk, tasks, layout):
     options = {"shared_count": "/limit"} if layout == CURATOR else {}

@@ -121,6 +121,7 @@ async def test_a_call_keeps_its_place_at_an_earlier_limiter(world):
         assert [await waiters(world.zk, path) for path in ("/a", "/all")] == [1, 1]
         with pytest.raises(trio.TooSlowError):
             await RateLimiter(second, "/a", 10, PERIOD).acquire(timeout=1)
+    await world.settle()
     assert [await waiters(world.zk, path) for path in ("/a", "/all")] == [0, 0]
 
 
@@ -176,18 +177,18 @@ async def test_an_exhausted_limit_per_day_does_not_block_a_limit_per_second_for_
     async with trio.open_nursery() as nursery:
         nursery.start_soon(MultiRateLimiter(per_second, per_day).acquire)
         await world.settle()
-        assert await seconds_of(per_second.acquire) == 3
+        assert await seconds_of(per_second.acquire) == 1
         nursery.cancel_scope.cancel()
 
 
-async def test_a_call_that_has_given_way_keeps_its_place_for_longer(world):
+async def test_a_call_that_has_kept_a_place_in_vain_keeps_the_next_one_for_longer(world):
     own, shared = RateLimiter(world.zk, "/a", 1, 1), RateLimiter(world.zk, "/all", 1, 10)
     other = world.members[0].zk
     await MultiRateLimiter(own, shared).acquire()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(MultiRateLimiter(own, shared).acquire)
         await trio.sleep(9.5)
-        await RateLimiter(other, "/a", 1, 1).acquire(wait=False)  # the call has given way
+        await RateLimiter(other, "/a", 1, 1).acquire(wait=False)  # the call has left this line
         await trio.sleep(0.7)
         await RateLimiter(other, "/all", 1, 10).pause(15)
         await trio.sleep(14)
@@ -215,7 +216,7 @@ async def test_the_calls_of_a_tenant_keep_their_order_after_a_lost_race(world):
     assert served == list(range(5))
 
 
-async def test_a_call_that_loses_a_race_queues_at_that_limiter(world):
+async def test_a_call_that_loses_one_race_takes_no_ticket(world):
     member = world.members[0]
     await quota(member.zk).acquire()
     is_held = member.proxy.hold(Op.MULTI)
@@ -224,7 +225,7 @@ async def test_a_call_that_loses_a_race_queues_at_that_limiter(world):
         await is_held.wait()
         await quota(world.zk, "b").acquire()
         member.proxy.let_pass()
-    assert [(await world.zk.exists(f"{path}/waiters")).cversion for path in ("/a", "/all")] == [0, 2]
+    assert [(await world.zk.exists(f"{path}/waiters")).cversion for path in ("/a", "/all")] == [0, 0]
 
 
 # -- retry_after ----------------------------------------------------------------------------------------
@@ -349,7 +350,7 @@ async def test_one_read_and_one_write_serve_the_calls_of_many_tenants(world):
         for tenant, reservation in zip(tenants, reservations, strict=True):
             nursery.start_soon(tenant.acquire)
             nursery.start_soon(reservation.settle, 1, 1)
-    assert member.proxy.requests == [Op.MULTI_READ, Op.MULTI]
+    assert member.proxy.requests == [Op.MULTI_READ, Op.MULTI_READ, Op.MULTI]  # the reads are sent together
     assert await counted(world.zk, "/all") == 40
 
 
@@ -365,7 +366,7 @@ async def test_a_transaction_has_a_limited_number_of_logs(world):
     assert member.proxy.requests.count(Op.MULTI) == 3
 
 
-async def test_one_turn_serves_the_waiters_of_many_tenants_together(world):
+async def test_few_writes_serve_the_waiters_of_many_tenants(world):
     member = world.members[0]
     tenants = [quota(member.zk, f"t{number}", shared=20) for number in range(20)]
     for tenant in tenants:
@@ -374,11 +375,11 @@ async def test_one_turn_serves_the_waiters_of_many_tenants_together(world):
         for tenant in tenants:
             nursery.start_soon(tenant.acquire)
         await world.settle()
-        member.proxy.requests.clear()
-    assert member.proxy.requests.count(Op.MULTI) == 2
+        before = await world.zk.exists("/all/state")
+    assert (await world.zk.exists("/all/state")).version == before.version + 2
 
 
-async def test_one_turn_serves_calls_with_different_last_limiters(world):
+async def test_few_writes_serve_calls_with_different_last_limiters(world):
     member = world.members[0]
     shared = RateLimiter(member.zk, "/all", 20, PERIOD)
     joint = MultiRateLimiter(shared, RateLimiter(member.zk, "/tokens", 100, PERIOD))

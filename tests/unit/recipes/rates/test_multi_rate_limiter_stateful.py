@@ -1,4 +1,5 @@
-"""A model checks every window of three limiters, while processes reserve, settle, pause and fail."""
+"""A model checks every window of three limiters, while processes reserve, settle, pause and fail, and
+while logs expire and tickets are deleted."""
 
 from __future__ import annotations
 
@@ -10,18 +11,23 @@ import trio
 
 from coord.wire.records import Op
 from recipes import MultiRateLimiter, RateLimiter
-from tests.unit.recipes.faults import EXPIRE, FAULTS, LOSABLE, Step, World, stateful
-from tests.unit.recipes.rates.logs import counted, waiters
-from tests.unit.recipes.rates.test_rate_limiter_stateful import CALLS
-from tests.unit.recipes.wall_clocks import virtual_wall_clocks
+from tests.unit.recipes.faults import LOSABLE, Step, World, stateful
+from tests.unit.recipes.rates.deletions import EXPIRY_SECONDS, delete_ticket, early_expiry, ticket_paths
+from tests.unit.recipes.rates.logs import counted
+from tests.unit.recipes.rates.test_rate_limiter_stateful import CALLS, DISTURBANCES
 
 PERIOD = 8.0
 ROUNDING = 0.002
 """The server counts milliseconds."""
 LIMITS = {"/a": 200, "/b": 200, "/all": 300}
+RAISED_LIMITS = {"/a": 250, "/b": 200, "/all": 400}
+"""The second member has these limits in half of the histories."""
+TRANSIENT_PATHS = (({"/a", "/b"}, {"/a"}), ({"/a", "/b", "/all"}, {"/a", "/all"}), (set(), set()))
+"""The paths at which each member is transient, in one history."""
+PAUSE_MAX = 14
 SIZES = (1, 2, 3, 40, 70, 100, 150, 200)
 """The small calls share an entry."""
-ACTIONS = (*["acquire"] * 6, "try", "time_out", "plain", *["refund"] * 3, "excess", "pause", EXPIRE, *FAULTS)
+ACTIONS = (*["acquire"] * 6, "try", "time_out", "plain", *["refund"] * 3, "excess", "pause", *DISTURBANCES)
 
 
 @dataclass
@@ -38,8 +44,10 @@ class Use:
 class Scenario:
     """Performs the steps of one example. Replies take no time, so a call gets its permits as it returns."""
 
-    def __init__(self, world):
+    def __init__(self, world, steps):
         self.world = world
+        self.limits = (LIMITS, RAISED_LIMITS if steps[0].member else LIMITS)
+        self.transient_paths = TRANSIENT_PATHS[steps[1].number % len(TRANSIENT_PATHS)]
         self.limiters = {}
         self.unsettled = []
         self.running = []
@@ -47,13 +55,18 @@ class Scenario:
         self.pauses = []
 
     def limiter(self, member, path, *, is_remembered=True):
-        new = RateLimiter(member.zk, path, LIMITS[path], PERIOD)
+        transient = path in self.transient_paths[member.index]
+        new = RateLimiter(member.zk, path, self.limits[member.index][path], PERIOD, transient=transient)
         return self.limiters.setdefault((member, path), new) if is_remembered else new
 
     async def perform(self, index, step):
         member = self.world.members[step.member]
         if step.action in (*CALLS, "plain", "refund", "excess", "pause"):
             member.start(self.run, member, index, step)
+        elif step.action == "idle":  # The next step meets any stage of the expiry.
+            await trio.sleep(PERIOD + EXPIRY_SECONDS * step.number / 7)
+        elif step.action == "delete_ticket":
+            await delete_ticket(self.world.zk, list(LIMITS)[index % 3], step.number)
         elif step.action.startswith("lose_reply"):
             await self.world.inflict(step._replace(number=LOSABLE.index(Op.MULTI)))
         else:
@@ -62,7 +75,7 @@ class Scenario:
     async def run(self, member, index, step):
         self.running.append(member)
         if step.action == "pause":
-            await self.pause(member, list(LIMITS)[index % 3], 2 * step.number)
+            await self.pause(member, list(LIMITS)[index % 3], PAUSE_MAX * step.number / 7)
         elif step.action in ("refund", "excess"):
             await self.settle(member, step.action)
         else:
@@ -78,17 +91,17 @@ class Scenario:
         with suppress(*failures):
             if step.action == "plain":
                 await limiters[0].acquire(permits)
-                self.check_grant(paths, permits, began)
+                self.check_grant(member, paths, permits, began)
             else:
                 reservation = await MultiRateLimiter(*limiters).acquire(permits, permits, **options)
-                self.unsettled.append((member, reservation, self.check_grant(paths, permits, began)))
+                self.unsettled.append((member, reservation, self.check_grant(member, paths, permits, began)))
 
-    def check_grant(self, paths, permits, began):
+    def check_grant(self, member, paths, permits, began):
         now = trio.current_time()
         uses = [Use(path, now, permits, -math.inf) for path in paths]
         self.uses += uses
         for path in paths:
-            assert self.in_window(path, began) <= LIMITS[path], self.uses
+            assert self.in_window(path, began) <= self.limits[member.index][path], self.uses
         assert not [
             end for path, known_at, end in self.pauses if path in paths and known_at < began and now < end
         ]
@@ -114,7 +127,8 @@ class Scenario:
             return
         self.unsettled.remove(own[0])
         _, reservation, uses = own[0]
-        began, reserved = trio.current_time(), uses[0].permits
+        began = trio.current_time()
+        reserved = uses[0].permits
         if kind == "refund":
             for use in uses:
                 use.permits = reserved // 4
@@ -131,8 +145,8 @@ class Scenario:
 
 @stateful(*ACTIONS, members=2, steps=60, examples=12)
 async def test_no_window_has_more_permits_than_its_limit(world: World, steps: list[Step]) -> None:
-    scenario = Scenario(world)
-    with virtual_wall_clocks():
+    scenario = Scenario(world, steps)
+    async with early_expiry(world):
         for index, step in enumerate(steps):
             await scenario.perform(index, step)
             if step.number % 2:
@@ -140,6 +154,11 @@ async def test_no_window_has_more_permits_than_its_limit(world: World, steps: li
                 await scenario.check_logs()
         await world.heal()
         await trio.sleep((len(scenario.running) + 2) * PERIOD)
+        await world.settle()
     assert not set(scenario.running) & set(world.members), "a call is stuck"
     for path in LIMITS:
-        assert not await world.zk.exists(f"{path}/waiters") or not await waiters(world.zk, path)
+        assert await ticket_paths(world.zk, path) == []
+    await trio.sleep(PAUSE_MAX + EXPIRY_SECONDS)
+    for path in set.intersection(*scenario.transient_paths):
+        assert await world.zk.exists(f"{path}/state") is None
+        assert await world.zk.exists(f"{path}/waiters") is None

@@ -152,11 +152,10 @@ async def test_a_time_in_the_future_does_not_block_short_lived_processes(world):
 
 
 @pytest.mark.slow
-async def test_the_timestamps_of_two_leaders_are_not_compared(virtual):
+async def test_the_clock_of_a_new_leader_alone_ends_no_permit(virtual):
     async with embedded_ensemble(3) as ensemble, coord.connect(ensemble.connect_string) as zk:
         leader = await ensemble.wait_leader()
         await RateLimiter(zk, PATH, 1, 5).acquire()
-        clock_error.set(3600)
         for member in ensemble.members:
             if member is not leader:
                 member.put_clock_forward(3600)
@@ -164,6 +163,16 @@ async def test_the_timestamps_of_two_leaders_are_not_compared(virtual):
         await ensemble.wait_leader()
         assert not await is_granted(RateLimiter(zk, PATH, 1, 5))
         await trio.sleep(5.1)
+        assert await is_granted(RateLimiter(zk, PATH, 1, 5))
+
+
+@pytest.mark.slow
+async def test_an_election_does_not_renew_expired_permits(virtual):
+    async with embedded_ensemble(3) as ensemble, coord.connect(ensemble.connect_string) as zk:
+        await RateLimiter(zk, PATH, 1, 5).acquire()
+        await trio.sleep(5.1)
+        await ensemble.kill_leader()
+        await ensemble.wait_leader()
         assert await is_granted(RateLimiter(zk, PATH, 1, 5))
 
 

@@ -1,4 +1,4 @@
-"""Despite crashes, lost sessions, lost replies and wrong clocks, no period exceeds the limit."""
+"""Despite crashes, lost sessions, lost replies, wrong clocks and deletions, no period exceeds the limit."""
 
 from __future__ import annotations
 
@@ -11,13 +11,18 @@ from coord import ConnectionLost
 from coord.wire.records import Op
 from recipes import RateLimiter
 from tests.unit.recipes.faults import EXPIRE, FAULTS, LOSABLE, Step, World, stateful
-from tests.unit.recipes.wall_clocks import clock_error, virtual_wall_clocks
+from tests.unit.recipes.rates.deletions import EXPIRY_SECONDS, delete_ticket, early_expiry, ticket_paths
+from tests.unit.recipes.wall_clocks import clock_error
 
 PATH = "/rate"
 LIMIT = 3
+LIMITS = ((3, 3, 3), (3, 2, 1))
+"""The limit of each member, in one history."""
+TRANSIENT_MEMBERS = ({0, 1, 2}, {0, 1}, {1, 2}, set())
 PERIOD = 8.0
 JUMPS = (3600, -3600, 5, -5, 1.5, -1.5, 86400, 1.9)
-ACTIONS = (*["acquire"] * 5, "try", "try", "time_out", "client_clock", "server_clock", EXPIRE, *FAULTS)
+DISTURBANCES = ("idle", "delete_ticket", EXPIRE, *FAULTS)
+ACTIONS = (*["acquire"] * 6, "try", "try", "time_out", "client_clock", "server_clock", *DISTURBANCES)
 WRONG_CLOCKS = ({"client_clock"}, {"server_clock"}, {"client_clock", "server_clock"})
 """The guarantee allows wrong clocks on either side, and on both with `monotonic_only`."""
 CALLS = {
@@ -34,6 +39,7 @@ class SuccessfulCall(NamedTuple):
     began: float
     ended: float
     permits: int
+    limit: int
 
 
 class Scenario:
@@ -45,17 +51,33 @@ class Scenario:
         self.clock_errors = [0, 0, 0]  # of each member
         if "client_clock" in self.wrong_clocks:
             self.clock_errors = [JUMPS[step.number] for step in steps[:3]]
+        self.is_monotonic_only = len(self.wrong_clocks) == 2
+        self.limits = LIMITS[steps[1].number % len(LIMITS)]
+        self.transient_members = TRANSIENT_MEMBERS[steps[2].number % len(TRANSIENT_MEMBERS)]
         self.limiters = {}
         self.waiting = []
         self.calls = []
 
-    def new_limiter(self, zk):
-        return RateLimiter(zk, PATH, LIMIT, PERIOD, monotonic_only=len(self.wrong_clocks) == 2)
+    def new_limiter(self, zk, index):
+        transient = index in self.transient_members
+        limit = self.limits[index]
+        return RateLimiter(
+            zk, PATH, limit, PERIOD, monotonic_only=self.is_monotonic_only, transient=transient
+        )
+
+    def keeps_order(self):
+        """A wrong clock changes a call's rank, and a transient caller may overtake one with a lower limit."""
+        ignores_lower_limits = self.transient_members and min(self.limits) < LIMIT
+        return "client_clock" not in self.wrong_clocks and not ignores_lower_limits
 
     async def perform(self, step):
         if step.action in CALLS:
             member = self.world.members[step.member]
             member.start(self.acquire, member, step)
+        elif step.action == "idle":  # The next step meets any stage of the expiry.
+            await trio.sleep(PERIOD + EXPIRY_SECONDS * step.number / 7)
+        elif step.action == "delete_ticket":
+            await delete_ticket(self.world.zk, PATH, step.number)
         elif step.action.endswith("_clock"):
             self.move_clock(step)
         elif step.action.startswith("lose_reply"):
@@ -74,32 +96,36 @@ class Scenario:
 
     async def acquire(self, member, step):
         clock_error.set(self.clock_errors[member.index])
-        limiter = self.new_limiter(member.zk)
+        limiter = self.new_limiter(member.zk, member.index)
         if step.number < 4:  # Otherwise the caller remembers nothing, like a short-lived process.
             limiter = self.limiters.setdefault(member, limiter)
-        permits = 1 + step.number % LIMIT
+        limit = self.limits[member.index]
+        permits = 1 + step.number % limit
         options, failures = CALLS[step.action]
         began = trio.current_time()
         self.waiting.append(member)
         with suppress(*failures):
             await limiter.acquire(permits, **options)
-            self.calls.append(SuccessfulCall(began, trio.current_time(), permits))
+            self.calls.append(SuccessfulCall(began, trio.current_time(), permits, limit))
         self.waiting.remove(member)
 
 
 async def members_with_tickets(world):
     """Only these keep their place. A ticket that has expired at the front competes with its successors."""
-    names = await world.zk.children(f"{PATH}/waiters") if await world.zk.exists(PATH) else []
-    stats = [await world.zk.exists(f"{PATH}/waiters/{name}") for name in names]
+    stats = [await world.zk.exists(path) for path in await ticket_paths(world.zk, PATH)]
     owners = {stat.ephemeral_owner for stat in stats if stat}
     return {member for member in world.members if member.zk.session.id in owners}
+
+
+def obey_their_largest_limit(calls):
+    return sum(call.permits for call in calls) <= max((call.limit for call in calls), default=0)
 
 
 def assert_whole_calls_obey_the_limit(calls):
     for first in calls:
         end = first.ended + PERIOD - 1e-6
         within = [call for call in calls if first.ended <= call.began and call.ended < end]
-        assert sum(call.permits for call in within) <= LIMIT, calls
+        assert obey_their_largest_limit(within), calls
 
 
 def assert_returns_obey_the_limit(calls):
@@ -107,13 +133,13 @@ def assert_returns_obey_the_limit(calls):
     for first in calls:
         end = first.ended + PERIOD - 1.001
         within = [call for call in calls if first.ended <= call.ended < end]
-        assert sum(call.permits for call in within) <= LIMIT, calls
+        assert obey_their_largest_limit(within), calls
 
 
-@stateful(*ACTIONS, examples=12)
+@stateful(*ACTIONS, examples=20)
 async def test_no_period_has_more_permits_than_the_limit(world: World, steps: list[Step]) -> None:
     scenario = Scenario(world, steps)
-    with virtual_wall_clocks():
+    async with early_expiry(world):
         for step in steps:
             await scenario.perform(step)
             if step.number % 2:
@@ -121,14 +147,19 @@ async def test_no_period_has_more_permits_than_the_limit(world: World, steps: li
         await world.heal()
         timeout = (len(scenario.waiting) + 2) * PERIOD
         ahead = await members_with_tickets(world)
-        await scenario.new_limiter(world.zk).acquire(LIMIT, timeout=timeout)
+        await scenario.new_limiter(world.zk, 0).acquire(LIMIT, timeout=timeout)
         await world.settle()
-        assert not set(scenario.waiting) & ahead, "a waiter was overtaken"
+        if scenario.keeps_order():
+            assert not set(scenario.waiting) & ahead, "a waiter was overtaken"
         await trio.sleep(len(scenario.waiting) * PERIOD)
-    await world.settle()
+        await world.settle()
 
     assert not set(scenario.waiting) & set(world.members), "a waiter is stuck"
-    assert await world.zk.children(f"{PATH}/waiters") == []
+    assert await ticket_paths(world.zk, PATH) == []
+    if len(scenario.transient_members) == len(world.members) and not scenario.is_monotonic_only:
+        await trio.sleep(PERIOD + EXPIRY_SECONDS)
+        assert await world.zk.exists(f"{PATH}/state") is None
+        assert await world.zk.exists(f"{PATH}/waiters") is None
     assert_whole_calls_obey_the_limit(scenario.calls)
     if scenario.wrong_clocks != {"server_clock"}:  # In that case, a delayed write also makes a return late.
         assert_returns_obey_the_limit(scenario.calls)

@@ -121,7 +121,7 @@ async def test_a_refund_is_repeated_after_a_conflict(world):
     assert await counted(world.zk) == 15
 
 
-async def test_a_refund_wakes_only_the_first_waiter(world):
+async def test_only_the_first_waiter_reacts_to_a_refund_at_once(world):
     small, large = [await reserve(world.zk, permits) for permits in (10, 90)]
     began = trio.current_time()
     async with trio.open_nursery() as later:
@@ -130,9 +130,11 @@ async def test_a_refund_wakes_only_the_first_waiter(world):
             await world.settle()
             later.start_soon(limiter(world.members[1].zk).acquire, 100)
             await world.settle()
+            for member in world.members:
+                member.proxy.requests.clear()
             await small.settle(0)
             await world.settle()
-            assert [member.proxy.events for member in world.members] == [1, 0]
+            assert [Op.MULTI_READ in member.proxy.requests for member in world.members] == [True, False]
             await large.settle(70)
         later.cancel_scope.cancel()
     assert trio.current_time() == began

@@ -11,8 +11,8 @@ from trio.testing import wait_all_tasks_blocked
 
 import coord
 from coord import ACL, CREATOR_ACL, Id, Perms
-from coord.client.contender_creation import implicit_parent
 from coord.limits import CONTAINER_CHECK_INTERVAL_MS
+from coord.recipes.base.implicit_parent import implicit_parent
 from coord.state.writes import MISSING_PARENTS_MAX
 from coord.testing import embedded_server
 from coord.wire.records import Op

@@ -43,14 +43,15 @@ class LogZnodes:
         self._lacks_state = state is None or not isinstance(children, list)
         self._lacks_keeper = state is not None and state.stat.cversion != 0 and children == []
         self._lacks_waiters = not isinstance(waiters, list)
-        if state is None or not isinstance(children, list) or not isinstance(waiters, list):
+        names = sorted(children) if isinstance(children, list) else []
+        self._keeper = next(filter(None, map(_KEEPER.fullmatch, names)), None)
+        if state is None or not isinstance(waiters, list) or self._lacks_state or self._lacks_keeper:
             return None
-        self._keeper = next(filter(None, map(_KEEPER.fullmatch, sorted(children))), None)
-        return None if self._lacks_keeper else (state, waiters)
+        return state, waiters
 
     async def create(self) -> None:
         """Create the missing znodes. Another client may be faster, so read them again afterwards."""
-        if self._lacks_keeper or (self._settings.transient and self._ttl_for([])):
+        if self._keeper or self._lacks_keeper or (self._settings.transient and self._ttl_for([])):
             async with implicit_parent(self._zk, self._settings.path) as child:
                 if child is not None:
                     await self._create_beside(child)

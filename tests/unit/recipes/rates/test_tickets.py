@@ -140,6 +140,21 @@ async def test_a_large_request_does_not_starve(world):
     await limiter(world.zk).acquire(10, timeout=PERIOD + 0.1)
 
 
+async def test_short_timeouts_do_not_let_a_process_overtake_an_older_call(world):
+    member = world.members[0]
+
+    async def try_briefly():
+        with trio.move_on_after(0.6):
+            await limiter(member.zk, 1).acquire()
+
+    await limiter(world.zk, 1).acquire()
+    for _ in range(3):
+        await start(world, member, keep_busy, try_briefly)
+        await trio.sleep(0.2)
+    await trio.sleep(1)
+    await limiter(world.zk, 1).acquire(timeout=2)
+
+
 async def test_a_live_owner_returns_with_its_rank(world):
     await limiter(world.zk).acquire(10)
     await start(world, world.members[0], limiter(world.members[0].zk).acquire, 10)
@@ -185,6 +200,20 @@ async def test_a_kept_place_does_not_block_the_other_calls_of_its_process(world)
     await trio.sleep(PERIOD + 0.1)
     assert await waiters(world.zk, "/user") == 1
     assert await seconds_of(MultiRateLimiter(user, free, shared).acquire) == 0
+
+
+async def test_only_the_first_of_many_tenants_renews_its_kept_place(world):
+    member = world.members[0]
+    shared = limiter(member.zk, 100)
+    await shared.pause(60)
+    for tenant in range(20):
+        own = limiter(member.zk, 1, path=f"/{tenant}")
+        await own.acquire()
+        await start(world, member, MultiRateLimiter(own, shared).acquire)
+    await trio.sleep(PERIOD + 0.1)
+    member.proxy.requests.clear()
+    await trio.sleep(PERIOD)
+    assert member.proxy.requests.count(Op.MULTI) == 2 * PERIOD
 
 
 async def test_a_call_does_not_starve_at_two_busy_limiters_with_different_periods(world):

@@ -384,6 +384,14 @@ async def test_a_pause_lasts_and_then_the_znodes_vanish(zk, seconds):
     assert await is_gone(zk)
 
 
+async def test_an_ordinary_client_leaves_nothing_behind_during_a_long_pause(zk):
+    await limiter(zk).pause(LONG_PAUSE)
+    await until_expired()
+    assert await limiter(zk, is_transient=False).remaining() == 0
+    await trio.sleep(LONG_PAUSE + SCANS)
+    assert await is_gone(zk)
+
+
 async def test_the_long_pause_of_an_ordinary_client_outlasts_the_ttl(zk):
     await limiter(zk).acquire()
     await limiter(zk, is_transient=False).pause(LONG_PAUSE)

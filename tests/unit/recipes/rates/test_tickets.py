@@ -202,18 +202,18 @@ async def test_a_kept_place_does_not_block_the_other_calls_of_its_process(world)
     assert await seconds_of(MultiRateLimiter(user, free, shared).acquire) == 0
 
 
-async def test_only_the_first_of_many_tenants_renews_its_kept_place(world):
-    member = world.members[0]
-    shared = limiter(member.zk, 100)
-    await shared.pause(60)
-    for tenant in range(20):
-        own = limiter(member.zk, 1, path=f"/{tenant}")
+async def test_every_tenant_keeps_its_place_during_a_pause_of_the_shared_limiter(world):
+    joint, single = world.members
+    shared = limiter(joint.zk, 100)
+    paths = ["/a", "/b", "/c"]
+    await shared.pause(PERIOD + 1.5)
+    for path in paths:
+        own = limiter(joint.zk, 1, path=path)
         await own.acquire()
-        await start(world, member, MultiRateLimiter(own, shared).acquire)
-    await trio.sleep(PERIOD + 0.1)
-    member.proxy.requests.clear()
-    await trio.sleep(PERIOD)
-    assert member.proxy.requests.count(Op.MULTI) == 2 * PERIOD
+        await start(world, joint, MultiRateLimiter(own, shared).acquire)
+        await start(world, single, limiter(single.zk, 1, path=path).acquire)
+    await trio.sleep(PERIOD + 1.6)
+    assert await shared.remaining() == 100 - len(paths)
 
 
 async def test_a_call_does_not_starve_at_two_busy_limiters_with_different_periods(world):

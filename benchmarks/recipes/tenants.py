@@ -24,9 +24,11 @@ import trio
 import coord
 from benchmarks.harness.output import Figure, format_number, print_environment, print_table
 from benchmarks.harness.servers import Ensemble, Implementation, Member
-from benchmarks.harness.wire import HOST
+from benchmarks.harness.wire import HOST, four_letter_word
 from coord import Loss
+from coord.limits import FEATURE_LEVEL_MAX
 from coord.recipes import MultiRateLimiter, RateLimiter, Semaphore
+from coord.wire.server_status import parse_mntr
 
 MEMBERS: Final = 3
 TENANTS: Final = 100_000
@@ -206,8 +208,20 @@ async def wait_for_deletion(zk: coord.Client, seconds: float) -> int:
     return await zk.count_descendants(TENANTS_PATH)
 
 
+async def _wait_for_feature_level(member: Member) -> None:
+    """A new ensemble accepts clients shortly before it can create implicit parents."""
+    with trio.fail_after(CALL_SECONDS_MAX):
+        while str(FEATURE_LEVEL_MAX) != _feature_level(member):  # noqa: ASYNC110
+            await trio.sleep(POLL_SECONDS)
+
+
+def _feature_level(member: Member) -> str:
+    return parse_mntr(four_letter_word(member.port, "mntr"))["zk_feature_level"]
+
+
 async def _check(ensemble: Ensemble, follower: Member, tenants: int, wait_seconds: float) -> bool:
     """Run the benchmark, and return whether both of its conditions hold."""
+    await _wait_for_feature_level(follower)
     async with coord.connect(ensemble.hosts, prefer=f"{HOST}:{follower.port}") as zk:
         await zk.ensure_path(TENANTS_PATH)  # a persistent parent can still be read after the last deletion
         ratio = await _measure_cost_ratio(zk, ensemble, tenants)

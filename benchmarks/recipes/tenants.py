@@ -211,7 +211,7 @@ async def wait_for_deletion(zk: coord.Client, seconds: float) -> int:
 async def _wait_for_feature_level(member: Member) -> None:
     """A new ensemble accepts clients shortly before it can create implicit parents."""
     with trio.fail_after(CALL_SECONDS_MAX):
-        while str(FEATURE_LEVEL_MAX) != _feature_level(member):  # noqa: ASYNC110
+        while str(FEATURE_LEVEL_MAX) != _feature_level(member):  # noqa: ASYNC110 (mntr has no event)
             await trio.sleep(POLL_SECONDS)
 
 

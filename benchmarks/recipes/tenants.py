@@ -208,20 +208,21 @@ async def wait_for_deletion(zk: coord.Client, seconds: float) -> int:
     return await zk.count_descendants(TENANTS_PATH)
 
 
-async def _wait_for_feature_level(member: Member) -> None:
+def _wait_for_feature_level(member: Member) -> None:
     """A new ensemble accepts clients shortly before it can create implicit parents."""
-    with trio.fail_after(CALL_SECONDS_MAX):
-        while str(FEATURE_LEVEL_MAX) != _feature_level(member):  # noqa: ASYNC110 (mntr has no event)
-            await trio.sleep(POLL_SECONDS)
-
-
-def _feature_level(member: Member) -> str:
-    return parse_mntr(four_letter_word(member.port, "mntr"))["zk_feature_level"]
+    deadline = time.monotonic() + CALL_SECONDS_MAX
+    while time.monotonic() < deadline:
+        metrics = parse_mntr(four_letter_word(member.port, "mntr"))
+        if metrics["zk_feature_level"] == str(FEATURE_LEVEL_MAX):
+            return
+        time.sleep(POLL_SECONDS)
+    raise OSError(
+        f"expected feature level {FEATURE_LEVEL_MAX} within {CALL_SECONDS_MAX} s: use an idle machine"
+    )
 
 
 async def _check(ensemble: Ensemble, follower: Member, tenants: int, wait_seconds: float) -> bool:
     """Run the benchmark, and return whether both of its conditions hold."""
-    await _wait_for_feature_level(follower)
     async with coord.connect(ensemble.hosts, prefer=f"{HOST}:{follower.port}") as zk:
         await zk.ensure_path(TENANTS_PATH)  # a persistent parent can still be read after the last deletion
         ratio = await _measure_cost_ratio(zk, ensemble, tenants)
@@ -251,6 +252,7 @@ def main(argv: Sequence[str]) -> int:
     with Ensemble.temporary(Implementation.COORD, MEMBERS) as ensemble:
         leader = ensemble.leader()
         follower = next(member for member in ensemble.members if member is not leader)
+        _wait_for_feature_level(follower)
         has_passed = trio.run(_check, ensemble, follower, options.tenants, options.wait)
     return 0 if has_passed else 1
 

@@ -24,11 +24,9 @@ import trio
 import coord
 from benchmarks.harness.output import Figure, format_number, print_environment, print_table
 from benchmarks.harness.servers import Ensemble, Implementation, Member
-from benchmarks.harness.wire import HOST, four_letter_word
+from benchmarks.harness.wire import HOST
 from coord import Loss
-from coord.limits import FEATURE_LEVEL_MAX
 from coord.recipes import MultiRateLimiter, RateLimiter, Semaphore
-from coord.wire.server_status import parse_mntr
 
 MEMBERS: Final = 3
 TENANTS: Final = 100_000
@@ -208,19 +206,6 @@ async def wait_for_deletion(zk: coord.Client, seconds: float) -> int:
     return await zk.count_descendants(TENANTS_PATH)
 
 
-def _wait_for_feature_level(member: Member) -> None:
-    """A new ensemble accepts clients shortly before it can create implicit parents."""
-    deadline = time.monotonic() + CALL_SECONDS_MAX
-    while time.monotonic() < deadline:
-        metrics = parse_mntr(four_letter_word(member.port, "mntr"))
-        if metrics["zk_feature_level"] == str(FEATURE_LEVEL_MAX):
-            return
-        time.sleep(POLL_SECONDS)
-    raise OSError(
-        f"expected feature level {FEATURE_LEVEL_MAX} within {CALL_SECONDS_MAX} s: use an idle machine"
-    )
-
-
 async def _check(ensemble: Ensemble, follower: Member, tenants: int, wait_seconds: float) -> bool:
     """Run the benchmark, and return whether both of its conditions hold."""
     async with coord.connect(ensemble.hosts, prefer=f"{HOST}:{follower.port}") as zk:
@@ -252,7 +237,6 @@ def main(argv: Sequence[str]) -> int:
     with Ensemble.temporary(Implementation.COORD, MEMBERS) as ensemble:
         leader = ensemble.leader()
         follower = next(member for member in ensemble.members if member is not leader)
-        _wait_for_feature_level(follower)
         has_passed = trio.run(_check, ensemble, follower, options.tenants, options.wait)
     return 0 if has_passed else 1
 

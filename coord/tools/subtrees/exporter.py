@@ -1,21 +1,22 @@
 """Reads a subtree and encodes it as an export (see `export_format`), for `coord export` and the web console.
 
 The export is streamed in chunks to a function that the caller provides. It is not a snapshot: each znode has
-the state in which it was read, and a znode that is deleted in the meantime is omitted. The server's own
-/zookeeper is omitted unless the exported subtree is in it. Servers since 3.5 do not reveal which znodes are
-containers or have a TTL.
+the data and the ACL that it had at one moment. A znode that is deleted in the meantime is omitted, together
+with the descendants that it has if it is created again. The server's own /zookeeper is omitted unless the
+exported subtree is in it. Servers since 3.5 do not reveal which znodes are containers or have a TTL.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from coord import ACL, Client, Stat
+from coord import ACL, Client, CoordError, NoNode, Stat
 from coord.limits import TTL_MS_MAX
 from coord.tools.subtrees.export_format import Writer, Znode
 from coord.tools.subtrees.sequence_counters import mark_sequential
 from coord.tools.subtrees.walk import Walk, batches_to_read, for_each, read_batch, without_missing
+from coord.wire.paths import parent_of
 from coord.wire.records import CONTAINER_OWNER, TTL_OWNER
 
 SYSTEM: Final = "/zookeeper"
@@ -24,6 +25,14 @@ HIDDEN_HASH: Final = "x"
 """What servers send in place of a password hash to clients that may not change the ACL (ZOOKEEPER-1392)."""
 
 _Acls = Mapping[str, tuple[Sequence[ACL], Stat]]
+
+
+class _State(NamedTuple):
+    """What a znode had at one moment."""
+
+    data: bytes
+    acl: Sequence[ACL]
+    stat: Stat
 
 
 class ZnodeKind(NamedTuple):
@@ -52,6 +61,7 @@ class Exporter:
         self.writer = writer
         self._zk = zk
         self._with_ephemerals = with_ephemerals
+        self._omitted: set[str] = set()
         self.skipped_ephemerals = 0
         self.last_skipped_ephemeral: str | None = None
         self.hidden_acls = 0
@@ -61,21 +71,24 @@ class Exporter:
         self, path: str, write: Callable[[bytes], Awaitable[object]], advance: Callable[[int], object]
     ) -> None:
         """Pass the export to `write` in chunks of about `CHUNK_BYTES`, and report the znodes to `advance`.
-        Raises `NoNode` and `NoAuth`."""
+        Raises `NoAuth`, and `NoNode` if `path` is missing or is deleted before it is read."""
         chunk = self.writer.header()
         walk = Walk(self._zk, path, "export")
         while paths := await walk.next_many():
             exported = [znode_path for znode_path in paths if self._is_exported(znode_path, path)]
             acls = await self._read_acls(exported)
+            self._omitted.update(znode_path for znode_path in exported if znode_path not in acls)
             sizes = {znode_path: stat.data_length for znode_path, (_, stat) in acls.items()}
             for batch in batches_to_read(sizes, sizes.__getitem__):
-                znodes = await mark_sequential(self._zk, await self._read(acls, batch), path)
-                for znode in znodes:
+                records = self._records(batch, await self._read(acls, batch))
+                for znode in await mark_sequential(self._zk, records, path):
                     chunk += self.writer.znode(znode)
                     advance(1)
                     if len(chunk) > CHUNK_BYTES:
                         await write(chunk)
                         chunk = b""
+        if path in self._omitted and path != self.last_skipped_ephemeral:
+            raise NoNode(path=path, operation="export")
         await write(chunk + self.writer.end())
 
     def _is_exported(self, path: str, root: str) -> bool:
@@ -85,33 +98,53 @@ class Exporter:
     async def _read_acls(self, paths: Sequence[str]) -> _Acls:
         return without_missing(paths, await for_each(paths, self._zk.get_acl), "export")
 
-    async def _read(self, earlier_acls: _Acls, paths: Sequence[str]) -> list[Znode]:
-        """Read the znodes' data, and omit deleted and skipped znodes. An ACL that has changed is read again,
-        so that it is not older than the data."""
-        nodes = without_missing(paths, await read_batch(self._zk, paths), "export")
-        acls = {
-            path: earlier_acls[path]
-            for path, (_, stat) in nodes.items()
-            if _acl_identity(stat) == _acl_identity(earlier_acls[path][1])
-        }
-        acls |= await self._read_acls([path for path in nodes if path not in acls])
-        existing = (path for path in nodes if path in acls)
-        return [znode for path in existing for znode in self._znode(path, nodes[path], acls[path][0])]
+    async def _read(self, acls: _Acls, paths: Sequence[str]) -> dict[str, _State]:
+        """Read the data of the znodes that still exist, and pair it with `acls` unless those are outdated."""
+        states: dict[str, _State] = {}
+        changed: list[str] = []
+        for path, (data, stat) in without_missing(paths, await read_batch(self._zk, paths), "export").items():
+            acl, earlier_stat = acls[path]
+            if _has_same_acl(stat, earlier_stat):
+                states[path] = _State(data, acl, stat)
+            else:
+                changed.append(path)
+        return states | without_missing(changed, await for_each(changed, self._read_state), "export")
 
-    def _znode(self, path: str, node: tuple[bytes, Stat], acl: Sequence[ACL]) -> list[Znode]:
-        """Return a list with the znode's record, or [] for a skipped ephemeral znode."""
-        data, stat = node
-        ephemeral, container, ttl_ms = kind_of(stat)
-        if ephemeral and not self._with_ephemerals:
-            self.skipped_ephemerals += 1
-            self.last_skipped_ephemeral = path
-            return []
-        self.hidden_acls += any(map(is_hidden, acl))
-        return [Znode(path, data, tuple(acl), ttl_ms, container, ephemeral)]
+    async def _read_state(self, path: str) -> _State:
+        """Read the data and the ACL together. In consecutive round trips, they might never match."""
+        reads: list[Callable[[str], Awaitable[tuple[Any, Stat]]]] = [self._zk.get, self._zk.get_acl]
+        while True:
+            (data, stat), (acl, acl_stat) = map(_or_raise, await for_each(reads, lambda read: read(path)))
+            if _has_same_acl(stat, acl_stat):
+                return _State(data, acl, stat)
+
+    def _records(self, paths: Sequence[str], states: Mapping[str, _State]) -> list[Znode]:
+        """Return the records for `paths`, which list parents first, and note the omitted znodes."""
+        records: list[Znode] = []
+        for path in paths:
+            if path not in states or parent_of(path) in self._omitted:
+                self._omitted.add(path)
+                continue
+            data, acl, stat = states[path]
+            ephemeral, container, ttl_ms = kind_of(stat)
+            if ephemeral and not self._with_ephemerals:
+                self._omitted.add(path)
+                self.skipped_ephemerals += 1
+                self.last_skipped_ephemeral = path
+            else:
+                self.hidden_acls += any(map(is_hidden, acl))
+                records.append(Znode(path, data, tuple(acl), ttl_ms, container, ephemeral))
+        return records
 
 
-def _acl_identity(stat: Stat) -> tuple[int, int]:
-    return stat.czxid, stat.aversion
+def _or_raise(result: tuple[Any, Stat] | CoordError) -> tuple[Any, Stat]:
+    if isinstance(result, CoordError):
+        raise result
+    return result
+
+
+def _has_same_acl(stat: Stat, other: Stat) -> bool:
+    return (stat.czxid, stat.aversion) == (other.czxid, other.aversion)
 
 
 def _is_system(server_path: str) -> bool:

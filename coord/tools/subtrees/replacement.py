@@ -55,7 +55,8 @@ class Replacer:
             self._temporary_acls.omit(path)
             new = znode.acl
         sets_acl = not _is_unchanged(old, new)
-        sets_data = not is_member_list(self._zk, path)
+        # A write of empty data would keep `watch_config` from applying its default.
+        sets_data = bool(znode.data or stat.data_length) and not is_member_list(self._zk, path)
         if sets_acl:
             await self._checks.require_admin(path, new)
         if self._dry_run:

@@ -499,3 +499,71 @@ def test_an_export_to_standard_output_has_no_status_line(app: Coord, command: li
 def test_an_export_to_another_device_prints_its_status(app: Coord, command: list[str]) -> None:
     exported = subprocess.run([*command, "export", "-o", os.devnull, "/app"], capture_output=True, check=True)
     assert exported.stdout.decode() == f"4 znodes exported to {os.devnull}\n"
+
+
+async def export_with_hidden_hashes(server, file: Path) -> None:
+    """Export /app as a reader. Only /app/secret has a password in its ACL."""
+    async with coord.connect(server.connect_string, auth=[("digest", "ann:secret")]) as ann:
+        await ann.create("/app/public", make_parents=True)
+        await ann.create("/app/secret", acl=[*coord.READ_ACL, *coord.CREATOR_ACL])
+    async with coord.connect(server.connect_string) as reader:
+        await export_subtree(reader, Recorder(), "/app", file=str(file))
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+@pytest.mark.parametrize(
+    ("path", "mode"), [*(("/copy", mode) for mode in ON_CONFLICT), ("/empty", "skip"), ("/app", "replace")]
+)
+async def test_an_import_sets_no_acl_with_hidden_hashes(file: Path, path: str, mode, dry_run: bool) -> None:
+    async with (
+        embedded_server() as server,
+        coord.connect(server.connect_string, auth=[("digest", "ann:secret")]) as ann,
+    ):
+        await export_with_hidden_hashes(server, file)
+        await ann.create("/empty")
+        await ann.delete("/app/public")
+        before = await ann.count_descendants("/"), await ann.get_acl("/app/secret")
+        with pytest.raises(coord.InvalidACL, match=r"nothing was written.*ADMIN.*--open-acl") as caught:
+            await import_subtree(
+                ann, Recorder(), ImportFile(str(file)), path, on_conflict=mode, dry_run=dry_run
+            )
+        assert caught.value.path == f"{path}/secret"
+        assert (await ann.count_descendants("/"), await ann.get_acl("/app/secret")) == before
+
+
+async def test_hidden_hashes_do_not_matter_if_their_acl_is_not_set(file: Path) -> None:
+    async with embedded_server() as server, coord.connect(server.connect_string) as zk:
+        await export_with_hidden_hashes(server, file)
+        await zk.delete("/app/public")
+        out = Recorder()
+        await import_subtree(zk, out, ImportFile(str(file)), on_conflict="skip")
+        await import_subtree(zk, out, ImportFile(str(file)), "/copy", open_acl=True)
+        assert out.lines == ["/app: 1 created, 2 skipped", "/copy: 3 created"]
+
+
+async def test_the_batches_after_a_refused_one_wait_for_their_parents(file: Path) -> None:
+    """The server refuses a transaction that sets many quotas."""
+    top, tenants = "/zookeeper/quota/tenants", 200
+    async with embedded_server() as server, coord.connect(server.connect_string) as zk:
+        for number in range(tenants):
+            limits = f"{top}/{number}/zookeeper_limits"
+            await zk.create(limits, b"count=1000,bytes=-1", make_parents=True)
+            await zk.create(f"{top}/{number}/zookeeper_stats", b"count=0,bytes=0")
+        await zk.create(f"{top}/99/large", bytes(300_000))  # This has a batch of its own.
+        await export_subtree(zk, Recorder(), top, file=str(file))
+    async with embedded_server() as server, coord.connect(server.connect_string) as zk:
+        out = Recorder()
+        await import_subtree(zk, out, ImportFile(str(file)))
+        assert out.lines == [f"{top}: {3 * tenants + 2} created"]
+        assert await zk.count_descendants(top) == 3 * tenants + 1
+
+
+async def test_replacing_writes_empty_data_only_over_other_data(file: Path) -> None:
+    """`watch_config` applies its default to an empty znode only if nobody has written it."""
+    async with embedded_server() as server, coord.connect(server.connect_string) as zk:
+        await zk.create("/app/config", make_parents=True)
+        await export_subtree(zk, Recorder(), "/app", file=str(file))
+        await zk.set("/app", b"later")
+        await import_subtree(zk, Recorder(), ImportFile(str(file)), on_conflict="replace")
+        assert (await zk.get("/app"))[0] == b""
+        assert (await zk.get("/app/config"))[1].version == 0

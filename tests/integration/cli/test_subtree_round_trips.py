@@ -10,7 +10,7 @@ import trio
 
 import coord
 from coord import ACL, OPEN_ACL, READ_ACL, Id, Perms
-from coord.cli.subtree_commands import tree
+from coord.cli.subtree_commands import export_subtree, tree
 from coord.console.deletions import delete
 from coord.console.search import search
 from coord.console.streaming import Progress
@@ -18,6 +18,7 @@ from coord.testing import embedded_server
 from coord.tools.subtrees.commands import delete_all, list_all, set_all_acls
 from coord.tools.subtrees.export_format import Writer
 from coord.tools.subtrees.exporter import Exporter
+from coord.tools.subtrees.importer import ImportFile, import_subtree
 from tests.integration.cli.recorder import Recorder
 from tests.support.latency import distant_clients
 from tests.support.subtrees import create_all
@@ -104,3 +105,16 @@ async def test_a_command_finishes_on_a_server_with_a_low_limit_for_requests(auto
             await zk.create(path)
         with trio.fail_after(60):
             await COMMANDS[command](zk)
+
+
+async def test_an_import_pipelines_large_znodes(autojump_clock, tmp_path):
+    file = str(tmp_path / "export")
+    async with distant_clients(1, ROUND_TRIP) as (zk,):
+        for number in range(20):
+            await zk.create(f"/a/{number}", bytes(300_000), make_parents=True)
+        await export_subtree(zk, Recorder(), "/a", file=file, form="cbor")
+        source = ImportFile(file)
+        await source.check()
+        began = trio.current_time()
+        await import_subtree(zk, Recorder(), source, "/copy")
+        assert (trio.current_time() - began) / ROUND_TRIP <= 10

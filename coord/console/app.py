@@ -13,7 +13,7 @@ Synopsis::
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -45,7 +45,7 @@ from coord.console.recipe_views import (
 from coord.console.search import search
 from coord.console.security import SecurityMiddleware
 from coord.console.subtrees import export, import_endpoint, read_header
-from coord.console.writes import set_acl_endpoint
+from coord.console.writes import Fields, set_acl_endpoint
 from coord.console.znode_history import history_endpoint
 from coord.console.znodes import ChildListCache, read_children, read_table, read_znode
 from coord.internal.tasks import background_task
@@ -164,10 +164,13 @@ def _read_routes(console: Console) -> list[Route]:
     def read_route(path: str, read: ReadHandler) -> Route:
         return Route(path, console.read_endpoint(read))
 
-    async def descendants(request: Request) -> dict[str, Any]:
-        fields = await read_json_body(request)  # many paths would not fit into a URL
-        async with console.clients.use(console.credentials_of(request)) as zk:
-            return await deletions.preview_deletion(zk, fields)
+    def read_route_with_body(path: str, read: Callable[[Client, Fields], Awaitable[dict[str, Any]]]) -> Route:
+        async def respond(request: Request) -> dict[str, Any]:
+            fields = await read_json_body(request)  # many paths would not fit into a URL
+            async with console.clients.use(console.credentials_of(request)) as zk:
+                return await read(zk, fields)
+
+        return Route(path, json_endpoint(respond), methods=["POST"])
 
     return [
         Route("/api/live", live.stream),
@@ -175,7 +178,8 @@ def _read_routes(console: Console) -> list[Route]:
         read_route("/api/children", lambda zk, query: read_children(zk, query, child_lists)),
         read_route("/api/table", lambda zk, query: read_table(zk, query, child_lists)),
         read_route("/api/znode", read_znode),
-        Route("/api/below", json_endpoint(descendants), methods=["POST"]),
+        read_route_with_body("/api/below", deletions.preview_deletion),
+        read_route_with_body("/api/counts", deletions.count_descendants),
         Route("/api/versions", history_endpoint(console)),
         Route("/api/export", console.stream_endpoint(export)),
         Route("/api/search", console.stream_endpoint(search)),

@@ -2,20 +2,24 @@
 
 A dialog shows a preview, which has the newest zxid from before the subtree was read. The confirmed request
 returns that zxid, so a znode with a higher czxid is one that the user has not seen. The request also has the
-number of ephemeral znodes that the dialog has warned of. If the subtree has an unseen znode or more ephemeral
-ones, nothing is deleted, and the error has a new preview.
+`sessions` that the dialog has shown or counted. If the subtree has an unseen znode or an ephemeral znode of
+another session, nothing is deleted, and the error has a new preview.
+
+A confirmed session may have taken other locks since the preview. Its new ephemeral znodes, and their
+ancestors without data, therefore need no further confirmation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any, Final, NamedTuple
 
 from coord import BadArguments, BadVersion, Client, NoAuth, NoNode, NotEmpty, RequestFailed
 from coord.client.protocol.requests import check_listed_paths
 from coord.client.retry import idempotent
 from coord.console.arguments import get_int, get_str, get_str_list, get_zxid
+from coord.console.ephemeral_owners import sessions_json
 from coord.console.errors import ApiError
 from coord.console.listings import (
     Listing,
@@ -23,7 +27,6 @@ from coord.console.listings import (
     ephemerals_in,
     list_subtrees,
     newest_zxid,
-    paths_json,
     read_stats,
     state_of,
 )
@@ -32,9 +35,11 @@ from coord.console.writes import Fields, check_not_recreated, recreated_error
 from coord.tools.subtrees.commands import check_deletable
 from coord.tools.subtrees.walk import batches, for_each
 from coord.wire.paths import parent_of
+from coord.wire.records import in_hex
 
 PREVIEWED_MAX: Final = 1000
 """A preview stops looking for ephemeral znodes after this many znodes, so that the dialog opens quickly."""
+BUSY_ADVICE: Final = "If programs keep creating znodes here, stop them first, or use coord deleteall"
 
 
 class Copy(NamedTuple):
@@ -46,7 +51,7 @@ class Copy(NamedTuple):
 
 async def preview_deletion(zk: Client, fields: Fields) -> dict[str, Any]:
     """Describe the deletion of all `paths`. `below` is the number of their descendants, or null if the server
-    cannot count them."""
+    cannot count them. If the preview `is_partial`, the subtrees may have further sessions."""
     paths = get_str_list(fields, "paths")
     for path in paths:
         check_deletable(zk, path, "delete")
@@ -54,18 +59,27 @@ async def preview_deletion(zk: Client, fields: Fields) -> dict[str, Any]:
     listing: Listing = {}
     with suppress(NoAuth, BadArguments):  # the deletion reports these before it changes anything
         listing = await list_subtrees(zk, paths, "delete", limit=PREVIEWED_MAX)
-    return _preview(zxid, await _count_descendants(zk, paths), listing)
+    counts = await _count_each(zk, paths)
+    descendants = None if None in counts else sum(filter(None, counts))
+    return await _preview(zk, zxid, descendants, listing, is_partial=len(listing) >= PREVIEWED_MAX)
 
 
-async def _count_descendants(zk: Client, paths: Sequence[str]) -> int | None:
-    counts = await for_each(paths, zk.count_descendants)
-    if not all(isinstance(count, int | NoNode) for count in counts):
-        return None
-    return sum(count for count in counts if isinstance(count, int))
+async def count_descendants(zk: Client, fields: Fields) -> dict[str, Any]:
+    """Return the number of descendants of each of the `paths`, or null if the server cannot count them."""
+    return {"counts": await _count_each(zk, get_str_list(fields, "paths"))}
 
 
-def _preview(zxid: int, descendants: int | None, listing: Listing) -> dict[str, Any]:
-    return {"zxid": zxid, "below": descendants, "ephemerals": paths_json(ephemerals_in(listing))}
+async def _count_each(zk: Client, paths: Sequence[str]) -> list[int | None]:
+    results = await for_each(paths, zk.count_descendants)
+    counts = [0 if isinstance(result, NoNode) else result for result in results]
+    return [count if isinstance(count, int) else None for count in counts]
+
+
+async def _preview(
+    zk: Client, zxid: int, descendants: int | None, listing: Listing, *, is_partial: bool = False
+) -> dict[str, Any]:
+    sessions = await sessions_json(zk, listing)
+    return {"zxid": zxid, "below": descendants, "sessions": sessions, "is_partial": is_partial}
 
 
 async def delete(zk: Client, fields: Fields, progress: Progress) -> None:
@@ -74,10 +88,24 @@ async def delete(zk: Client, fields: Fields, progress: Progress) -> None:
     path = get_str(fields, "path")
     await check_not_recreated(zk, path, get_zxid(fields, "czxid"))
     listing = await _list_confirmed(zk, [path], fields, progress)
-    if len(listing) > 1:
-        await Deletion(zk, listing).run(progress)
-    else:
-        await zk.delete(path, version=get_int(fields, "version", default=-1))
+    with _explaining_changes():
+        if len(listing) > 1:
+            await Deletion(zk, listing).run(progress)
+        else:
+            await _delete_leaf(zk, path, get_int(fields, "version", default=-1))
+
+
+async def _delete_leaf(zk: Client, path: str, version: int) -> None:
+    try:
+        await zk.delete(path, version=version)
+    except NotEmpty:
+        raise _new_child_error(path) from None
+    except BadVersion:
+        message = (
+            f"nothing was deleted, because another client has changed the data of {path}. Close this dialog, "
+            "and review the new data"
+        )
+        raise ApiError(409, "bad_version", message) from None
 
 
 async def delete_children(zk: Client, fields: Fields, progress: Progress) -> None:
@@ -86,7 +114,19 @@ async def delete_children(zk: Client, fields: Fields, progress: Progress) -> Non
     paths = [f"{path}/{name}" for name in get_str_list(fields, "names")]
     check_listed_paths(zk.chroot, paths, "delete")
     listing = await _list_confirmed(zk, paths, fields, progress)
-    await Deletion(zk, listing).run(progress)
+    with _explaining_changes():
+        await Deletion(zk, listing).run(progress)
+
+
+@contextmanager
+def _explaining_changes() -> Iterator[None]:
+    """Add advice to the error of a deletion that another client's change has stopped."""
+    try:
+        yield
+    except ApiError as error:
+        if error.kind != "changed":
+            raise
+        raise ApiError(error.status, error.kind, f"{error}. {BUSY_ADVICE}") from None
 
 
 async def _list_confirmed(zk: Client, roots: Sequence[str], fields: Fields, progress: Progress) -> Listing:
@@ -94,24 +134,35 @@ async def _list_confirmed(zk: Client, roots: Sequence[str], fields: Fields, prog
     for root in roots:
         check_deletable(zk, root, "delete")
     confirmed_zxid = get_zxid(fields, "zxid") or 0
-    confirmed_ephemerals = get_int(fields, "ephemerals", default=0)
+    # The IDs are separated by spaces, because the number of JSON elements in a request is limited.
+    confirmed_sessions = set(get_str(fields, "sessions", "").split())
     zxid = await newest_zxid(zk)
     with progress.progress("finding") as advance:
         listing = await list_subtrees(zk, roots, "delete", advance)
-    unseen = created_after(listing, confirmed_zxid)
-    if unseen and unseen[0] in roots:
-        raise recreated_error(unseen[0])
-    if unseen:
-        message = (
-            f"nothing was deleted, because another client has created {unseen[0]}. Review the new list. If "
-            "programs keep creating znodes here, stop them first, or use coord deleteall"
-        )
-    elif len(ephemerals_in(listing)) > confirmed_ephemerals:
-        message = "nothing was deleted, because more ephemeral znodes were found. Review the warning"
+    created = created_after(listing, confirmed_zxid)
+    if created and created[0] in roots:
+        raise recreated_error(created[0])
+    ephemerals = ephemerals_in(listing)
+    confirmed = [path for path in ephemerals if in_hex(listing[path].session) in confirmed_sessions]
+    covered = _with_empty_ancestors(listing, confirmed)
+    if unseen := [path for path in created if path not in covered]:
+        reason = f"another client has created {unseen[0]}. Review the new list. {BUSY_ADVICE}"
+    elif len(confirmed) < len(ephemerals):
+        reason = "further sessions own ephemeral znodes here. Review the warning"
     else:
         return listing
-    descendants = len(listing.keys() - set(roots))
-    raise ApiError(409, "unconfirmed", message, preview=_preview(zxid, descendants, listing))
+    preview = await _preview(zk, zxid, len(listing.keys() - set(roots)), listing)
+    raise ApiError(409, "unconfirmed", f"nothing was deleted, because {reason}", preview=preview)
+
+
+def _with_empty_ancestors(listing: Listing, paths: Iterable[str]) -> set[str]:
+    """Return the `paths` and their listed ancestors, up to the first one that has data."""
+    found = set(paths)
+    for path in reversed(list(listing)):
+        parent = parent_of(path)
+        if path in found and parent in listing and not listing[parent].has_data:
+            found.add(parent)
+    return found
 
 
 class Deletion:
@@ -157,7 +208,7 @@ class Deletion:
         except BadVersion as error:
             raise changed_error(error.path) from None
         except NotEmpty:
-            raise ApiError(409, "changed", f"another client has created a child of {path}") from None
+            raise _new_child_error(path) from None
         except NoAuth:
             raise ApiError(403, "no_auth", missing_permission(path)) from None
 
@@ -178,6 +229,10 @@ class Deletion:
 
 def missing_permission(path: str) -> str:
     return f"you lack the permission to delete the children of {parent_of(path)}"
+
+
+def _new_child_error(path: str) -> ApiError:
+    return ApiError(409, "changed", f"another client has created a child of {path}")
 
 
 def changed_error(path: str) -> ApiError:

@@ -32,7 +32,9 @@ class ZnodeState(NamedTuple):
     czxid: int
     version: int
     aversion: int
-    is_ephemeral: bool
+    session: int
+    """The owner of an ephemeral znode, and otherwise 0."""
+    has_data: bool
 
 
 Listing = Mapping[str, ZnodeState]
@@ -40,7 +42,8 @@ Listing = Mapping[str, ZnodeState]
 
 
 def state_of(stat: Stat) -> ZnodeState:
-    return ZnodeState(stat.czxid, stat.version, stat.aversion, kind_of(stat).ephemeral)
+    session = stat.ephemeral_owner if kind_of(stat).ephemeral else 0
+    return ZnodeState(stat.czxid, stat.version, stat.aversion, session, stat.data_length > 0)
 
 
 async def newest_zxid(zk: Client) -> int:
@@ -104,7 +107,7 @@ async def _list_children(zk: Client, stats: Mapping[str, Stat], operation: str) 
 
 
 def ephemerals_in(listing: Listing) -> list[str]:
-    return [path for path, state in listing.items() if state.is_ephemeral]
+    return [path for path, state in listing.items() if state.session]
 
 
 def created_after(listing: Listing, zxid: int) -> list[str]:

@@ -53,8 +53,8 @@ def copy_for_a_move(page: Any, address: str, source: str) -> Any:
     return routes[0]
 
 
-def finish_move(page: Any, zk: Any, source: str) -> None:
-    page.get_by_role("button", name="Move the rest").click()
+def finish_move(page: Any, zk: Any, source: str, button: str = "Move the rest") -> None:
+    page.get_by_role("button", name=button).click()
     expect(page.locator("dialog")).to_have_count(0)
     assert zk.exists(source) is None
     assert sorted(zk.children(f"{source}-moved")) == ["a", "b"]
@@ -95,7 +95,8 @@ def test_a_move_is_finished_in_a_new_dialog(page: Any, address: str, zk: Any, so
     confirm(page)
     expect(page.locator(".form-error")).to_contain_text("it may have the only copy of some znodes")
     assert zk.children(f"{source}-moved") == ["b"]
-    finish_move(page, zk, source)
+    page.get_by_role("dialog").get_by_role("checkbox").check()
+    finish_move(page, zk, source, "Merge")
 
 
 @pytest.mark.parametrize("item", ["Copy", "Move"])
@@ -155,3 +156,4 @@ def test_a_failed_deletion_says_how_far_it_got(page: Any, address: str, zk: Any,
     open_delete(page, address, source)
     confirm(page)
     expect(page.locator(".form-error")).to_contain_text("1 of 4 znodes was deleted")
+    expect(page.locator("dialog [type=submit]")).to_have_text("Delete the rest")

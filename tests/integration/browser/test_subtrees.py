@@ -131,7 +131,7 @@ def test_a_long_change_is_stopped(page: Any, address: str, zk: Any, tree: str) -
     for request in waiting:
         request.abort()  # or `unroute` sends it to the server
     page.unroute(CHANGES)
-    page.get_by_role("button", name="Delete 3 znodes").click()
+    page.get_by_role("button", name="Delete the rest").click()
     expect(page.locator("dialog")).to_have_count(0)
     assert zk.exists(tree) is None
 

@@ -110,6 +110,11 @@ async def preview(page: httpx2.AsyncClient, *roots: str) -> dict[str, Any]:
     return found
 
 
+def confirmation(shown: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields with which the page confirms a preview."""
+    return {"zxid": shown["zxid"], "sessions": " ".join(shown["sessions"]["ids"])}
+
+
 async def test_some_children_are_deleted(page: httpx2.AsyncClient, zk: coord.Client) -> None:
     for path in ("/a/1/x", "/a/2", "/a/3/y/old"):
         await zk.create(path, make_parents=True)
@@ -134,11 +139,12 @@ async def test_a_deletion_warns_of_a_holder_beyond_its_preview(
         for number in range(2100):
             transaction.create(f"/a/{number}")
         transaction.create("/a/999/holder", ephemeral=True)
-    change = {"path": "/a", "zxid": (await preview(page, "/a"))["zxid"], "ephemerals": 0}
+    change = {"path": "/a", **confirmation(await preview(page, "/a"))}
     refused = await work(page, "DELETE", "api/znode", json=change)
-    assert refused["error"]["preview"]["ephemerals"] == {"paths": ["/a/999/holder"], "total": 1}
+    shown = refused["error"]["preview"]
+    assert [session["path"] for session in shown["sessions"]["shown"]] == ["/a/999/holder"]
     assert await zk.count_descendants("/a") == 2101
-    assert await work(page, "DELETE", "api/znode", json={**change, "ephemerals": 1}) == {"end": []}
+    assert await work(page, "DELETE", "api/znode", json={**change, **confirmation(shown)}) == {"end": []}
     assert await zk.exists("/a") is None
 
 

@@ -6,12 +6,48 @@ import { pathList } from "../partial.js";
 import { draftsIn } from "./drafts.js";
 
 const DRAFTS_SHOWN = 8;
+const ROLE_TEXTS = { holder: "is held by", waiter: "is the waiter", other: "belongs to" };
 
 /** Warns of the `ephemerals` in a preview of the API, or returns null if there are none. */
 export function ephemeralWarning(ephemerals, consequence) {
     if (ephemerals.total === 0) return null;
     const subject = count(ephemerals.total, "ephemeral znode belongs", "ephemeral znodes belong");
     return warning(`${subject} to a live session: ${pathList(ephemerals)}. ${consequence}`);
+}
+
+/**
+ * Warns of the `sessions` in the preview of a deletion, or returns null if there are none. `earlier` is the number of
+ * other sessions that the dialog's earlier previews have listed.
+ */
+export function sessionWarning({ ids, shown }, earlier) {
+    if (ids.length + earlier === 0) return null;
+    const more = ids.length - shown.length;
+    const counts = [
+        more > 0 && count(more, "more session"),
+        earlier > 0 && `${count(earlier, "session that was", "sessions that were")} listed before`,
+    ].filter(Boolean);
+    return element(
+        "div",
+        { class: "form-warning session-warning", role: "note" },
+        element("p", {}, "These sessions lose their ephemeral znodes:"),
+        element(
+            "ul",
+            {},
+            shown.map(sessionRow),
+            counts.length > 0 && element("li", {}, `${shown.length > 0 ? "and " : ""}${counts.join(", and ")}`),
+        ),
+        element(
+            "p",
+            {},
+            "A program that holds a lock or leads here loses that role, and another one can take over while it " +
+                "is still running. Make sure that the owners have exited.",
+        ),
+    );
+}
+
+function sessionRow({ path, role, owner, znodes }) {
+    const others = znodes > 1 ? `, which owns ${count(znodes - 1, "more znode")} here` : "";
+    return element("li", {}, element("code", {}, path), ` ${ROLE_TEXTS[role]} ${owner}${others}`);
 }
 
 /** Warns of unsaved edits at or below the `roots`, or returns null if there are none. */
@@ -22,7 +58,7 @@ export function draftWarning(roots, consequence) {
     return warning(`You have unsaved changes to ${shown}. ${consequence}`);
 }
 
-function warning(text) {
+export function warning(text) {
     return element("p", { class: "form-warning", role: "note" }, text);
 }
 

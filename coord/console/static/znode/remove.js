@@ -1,5 +1,5 @@
-// The confirmation dialogs for deleting znodes, which list what will be deleted. The server deletes nothing that was
-// created after a dialog's preview. It sends a new preview instead, which the user has to confirm.
+// The confirmation dialogs for deleting znodes, which list what will be deleted. If the server finds a znode or a
+// session that a dialog's preview does not cover, it deletes nothing. It sends a new preview, which the user has to confirm.
 
 import { read, send, runLongWrite } from "../api.js";
 import { goTo, join, nameOf, parentOf, currentRoute } from "../routes.js";
@@ -8,17 +8,20 @@ import { element } from "../dom.js";
 import { beforeOpening } from "../modal.js";
 import { notice } from "../notices.js";
 import { count, number } from "../format.js";
-import { describeCount, draftWarning, ephemeralWarning } from "./consequences.js";
+import { describeCount, draftWarning, sessionWarning } from "./consequences.js";
 
 const NAMES_SHOWN = 8;
+const PARTIAL_PREVIEW =
+    "So far, only a part of these znodes was searched for locks and other ephemeral znodes. " +
+    "If the rest has other sessions, you will be asked again before anything is deleted.";
 
 export function openRemove({ path, stat }) {
     async function describe({ below }) {
         const { children, total } = await read("children", { path, count: NAMES_SHOWN });
-        const rows = children.map(({ name, stat }) => [name, stat?.children]);
+        const shown = children.map(({ name }) => join(path, name));
         return [
             element("p", {}, element("strong", { class: "mono" }, path), describeRest(below)),
-            deletionList(path, rows, total),
+            await deletionList(shown, total),
         ];
     }
 
@@ -36,10 +39,9 @@ export function openRemove({ path, stat }) {
 export function openRemoveChildren(path, names, done) {
     const paths = names.map((name) => join(path, name));
     const subject = count(names.length, "child", "children");
-    const rows = names.slice(0, NAMES_SHOWN).map((name) => [name]);
-    const describe = ({ below }) => [
+    const describe = async ({ below }) => [
         element("p", {}, `${subject} of `, element("strong", { class: "mono" }, path), describeRest(below)),
-        deletionList(path, rows, names.length),
+        await deletionList(paths.slice(0, NAMES_SHOWN), paths.length),
     ];
     return openConfirmation(`Delete ${subject}`, paths, describe, async (confirmed, onProgress, signal) => {
         await runLongWrite("DELETE", "children", { ...confirmed, path, names }, onProgress, signal);
@@ -56,20 +58,20 @@ export function openRemoveChildren(path, names, done) {
 async function openConfirmation(title, paths, describe, remove) {
     const content = element("div", { class: "dialog-part" });
     let preview = null;
+    let sessions = new Set(); // those of all previews, so that programs that take turns are confirmed only once
 
     async function show(latest) {
+        const allSessions = new Set([...sessions, ...latest.sessions.ids]);
         const parts = [
             ...(await describe(latest)),
-            ephemeralWarning(
-                latest.ephemerals,
-                "A program that holds a lock or leads here loses that role, and another one can take over while it " +
-                    "is still running. Make sure that the owners have exited.",
-            ),
+            sessionWarning(latest.sessions, allSessions.size - latest.sessions.ids.length),
+            latest.is_partial && element("p", { class: "soft" }, PARTIAL_PREVIEW),
             draftWarning(paths, "They stay as drafts in this tab."),
             element("p", { class: "soft" }, "This cannot be undone."),
         ];
         content.replaceChildren(...parts.filter(Boolean));
         preview = latest;
+        sessions = allSessions;
     }
 
     function buttonText() {
@@ -79,22 +81,26 @@ async function openConfirmation(title, paths, describe, remove) {
     }
 
     async function run(onProgress, signal) {
+        const confirmed = { zxid: preview.zxid, below: preview.below, sessions: [...sessions].join(" ") };
         try {
-            return await remove({ ...preview, ephemerals: preview.ephemerals.total }, onProgress, signal);
+            return await remove(confirmed, onProgress, signal);
         } catch (error) {
-            if (error.kind === "unconfirmed") await show(error.details.preview);
-            relabelAction(dialog, buttonText(), "bad");
+            if (error.kind === "unconfirmed") {
+                await show(error.details.preview);
+                relabelAction(dialog, buttonText(), "bad");
+            }
             throw error;
         }
     }
 
+    function onFailure(progress, isFinal) {
+        if (isFinal && !(progress.doing === "deleting" && progress.done > 0)) return null;
+        relabelAction(dialog, "Delete the rest", "bad"); // the number of the remaining znodes is unknown
+        return [NOT_UNDONE, describeCount(progress, "deleting", "deleted"), "To delete the rest, confirm again."];
+    }
+
     await beforeOpening(send("POST", "below", { paths }).then(show));
     const dialog = openDialog(title, content, { text: buttonText(), kind: "bad", isLong: true, run, onFailure });
-}
-
-function onFailure(progress, isFinal) {
-    if (isFinal && !(progress.doing === "deleting" && progress.done > 0)) return null;
-    return [NOT_UNDONE, describeCount(progress, "deleting", "deleted"), "To delete the rest, confirm again."];
 }
 
 function describeRest(below) {
@@ -105,18 +111,19 @@ function describeDescendants(below) {
     return below === null ? "all descendants" : count(below, "descendant");
 }
 
-/** Lists the first children that will be deleted. Each of `children` is [name, number of its own children]. */
-function deletionList(path, children, total) {
-    if (children.length === 0) return null;
-    const rows = children.map(([name, below]) =>
+/** Lists the `paths` of the first children that will be deleted, each with the number of its descendants. */
+async function deletionList(paths, total) {
+    if (paths.length === 0) return null;
+    const { counts } = await send("POST", "counts", { paths });
+    const rows = paths.map((path, index) =>
         element(
             "li",
             {},
-            element("code", {}, join(path, name)),
-            below ? element("span", { class: "soft" }, ` with ${number(below)} below`) : null,
+            element("code", {}, path),
+            counts[index] ? element("span", { class: "soft" }, ` with ${number(counts[index])} below`) : null,
         ),
     );
-    const more = total - children.length;
+    const more = total - paths.length;
     return element(
         "ul",
         { class: "deletion-list" },

@@ -7,20 +7,23 @@ since. It also includes the czxid, because a znode that was deleted and recreate
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
+from hashlib import blake2b
 from ipaddress import ip_address, ip_network
 from typing import Any, Final
 
 from starlette.requests import Request
 from starlette.responses import Response
 
-from coord import ACL, CREATOR_ACL, Client, Id, Perms, Unimplemented
+from coord import ACL, CREATOR_ACL, Client, Id, Perms, Stat, Unimplemented
 from coord.console.arguments import get_bool, get_bytes, get_int, get_str, get_zxid, invalid_argument
 from coord.console.clients import Credentials
 from coord.console.endpoints import Console, Endpoint
 from coord.console.errors import ApiError
+from coord.console.listings import paths_json
 from coord.console.streaming import Progress
 from coord.console.znodes import stat_json
-from coord.tools.subtrees.commands import set_all_acls
+from coord.tools.subtrees.acl_changes import set_all_acls
 from coord.wire.digest_ids import digest_id
 from coord.wire.records import ANYONE, PERMISSION_LETTERS
 
@@ -93,6 +96,7 @@ def set_acl_endpoint(console: Console) -> Endpoint:
     """Return an endpoint that sets the ACL of a znode or, if the field `below` is true, of its whole subtree.
 
     If the user would lose one of `LOCKOUT_PERMISSIONS`, the request needs `even_without_me` to be true.
+    Custom ACLs of descendants need the field `overwrite` from the error that has named them.
     """
 
     async def respond(request: Request) -> Response:
@@ -104,6 +108,7 @@ def set_acl_endpoint(console: Console) -> Endpoint:
             czxid = get_zxid(fields, "czxid")
             is_confirmed = get_bool(fields, "even_without_me")
             recursive = get_bool(fields, "below")
+            confirm = partial(_confirmed_paths, get_str(fields, "overwrite", ""))
         except ApiError as api_error:
             return api_error.response()
 
@@ -116,13 +121,33 @@ def set_acl_endpoint(console: Console) -> Endpoint:
                     )
             await check_not_recreated(zk, path, czxid)
             if recursive:
-                await set_all_acls(zk, progress, path, acl, top_version=version)
+                await set_all_acls(zk, progress, path, acl, top_version=version, confirm=confirm)
             else:
                 await zk.set_acl(path, acl, version=version)
 
         return console.progress_response(request, work)
 
     return respond
+
+
+def _confirmed_paths(overwrite: str, top: str, custom: Mapping[str, Stat]) -> list[str]:
+    """Return the znodes whose custom ACL the user has agreed to overwrite, or ask for that confirmation.
+
+    `overwrite` has a fingerprint for each such ACL. The other znodes are skipped without a second question,
+    which a program that keeps creating private znodes would cause every time.
+    """
+    fingerprints = {path: _fingerprint(path, stat) for path, stat in custom.items()}
+    if not overwrite:
+        message = f"nothing was changed, because descendants of {top} have a custom ACL"
+        overwrite = " ".join(fingerprints.values())
+        raise ApiError(409, "custom_acls", message, znodes=paths_json(custom), overwrite=overwrite)
+    confirmed = set(overwrite.split())
+    return [path for path, fingerprint in fingerprints.items() if fingerprint in confirmed]
+
+
+def _fingerprint(path: str, stat: Stat) -> str:
+    """Identify one version of a znode's ACL. The fingerprints of 490,000 znodes fit into a request."""
+    return blake2b(f"{stat.czxid} {stat.aversion} {path}".encode(), digest_size=8).hexdigest()
 
 
 def get_acl(fields: Mapping[str, Any]) -> list[ACL]:

@@ -1,4 +1,4 @@
-"""Compares ACLs for an import. Sans-I/O."""
+"""Compares ACLs for an import and for ``setAcl -R``. Sans-I/O."""
 
 from __future__ import annotations
 
@@ -73,6 +73,29 @@ def intersection(old: Sequence[ACL], new: Sequence[ACL]) -> list[ACL]:
     ids = dict.fromkeys(entry.id for entry in (*old, *new))
     entries = [ACL(before.of(who) & after.of(who), who) for who in ids]
     return [entry for entry in entries if entry.perms]
+
+
+def is_stored_form(stored: Iterable[ACL], requested: Sequence[ACL], identities: Sequence[Id]) -> bool:
+    """Whether a znode has the ACL `stored` after a client with these identities has set `requested`.
+
+    `identities` come from `who_am_i`, which omits password hashes, so the digest entries that replace an
+    ``auth`` entry are compared by user name. If the identities are unknown, such an ACL matches nothing.
+    """
+    explicit = {entry for entry in requested if entry.id.scheme != "auth"}
+    auth_permissions = {entry.perms for entry in requested if entry.id.scheme == "auth"}
+    own_ids = [who for who in identities if who.scheme in AUTHENTICATED_SCHEMES]
+    entries = set(stored)
+    if not explicit <= entries or (auth_permissions and not own_ids):
+        return False
+    expanded = {ACL(permissions, who) for permissions in auth_permissions for who in own_ids}
+    return _without_hashes(entries - explicit) <= expanded <= _without_hashes(entries)
+
+
+def _without_hashes(acl: Iterable[ACL]) -> set[ACL]:
+    return {
+        ACL(perms, Id("digest", who.id.partition(":")[0]) if who.scheme == "digest" else who)
+        for perms, who in acl
+    }
 
 
 def uses_digest(acl: Sequence[ACL]) -> bool:

@@ -15,7 +15,8 @@ from coord.console.deletions import delete
 from coord.console.search import search
 from coord.console.streaming import Progress
 from coord.testing import embedded_server
-from coord.tools.subtrees.commands import delete_all, list_all, set_all_acls
+from coord.tools.subtrees.acl_changes import set_all_acls
+from coord.tools.subtrees.commands import delete_all, list_all
 from coord.tools.subtrees.export_format import Writer
 from coord.tools.subtrees.exporter import Exporter
 from coord.tools.subtrees.importer import ImportFile, import_subtree

@@ -16,7 +16,8 @@ import trio.testing
 import coord
 from coord.testing import embedded_server
 from coord.tools.command_io import Advance
-from coord.tools.subtrees.commands import delete_all, delete_batch, list_all, set_all_acls
+from coord.tools.subtrees.acl_changes import set_all_acls
+from coord.tools.subtrees.commands import delete_all, delete_batch, list_all
 from coord.tools.subtrees.walk import CANCEL_GRACE_SECONDS, Pipeline
 from coord.wire.digest_ids import digest_id
 from tests.integration.cli.many import cancel_after_steps, create_many

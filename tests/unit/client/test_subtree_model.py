@@ -13,7 +13,8 @@ import coord
 from coord import ACL, OPEN_ACL, READ_ACL
 from coord.client.compound_operations import get_many, stat_many
 from coord.testing import embedded_server
-from coord.tools.subtrees.commands import delete_all, list_all, set_all_acls
+from coord.tools.subtrees.acl_changes import set_all_acls
+from coord.tools.subtrees.commands import delete_all, list_all
 from coord.tools.subtrees.export_format import Writer
 from coord.tools.subtrees.exporter import Exporter
 from coord.tools.subtrees.importer import ImportFile, import_subtree

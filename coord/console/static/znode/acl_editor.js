@@ -1,11 +1,14 @@
 // The dialog that edits a znode's ACL.
 
 import { runLongWrite } from "../api.js";
-import { checkbox, openDialog } from "../dialog.js";
+import { checkbox, NOT_UNDONE, openDialog } from "../dialog.js";
 import { button, element } from "../dom.js";
+import { count } from "../format.js";
 import { icon } from "../icons.js";
 import { notice } from "../notices.js";
+import { pathList } from "../partial.js";
 import { PERMISSIONS } from "./acl.js";
+import { describeCount } from "./consequences.js";
 
 // The label for each of ZooKeeper's ACL schemes.
 const SCHEME_LABELS = {
@@ -48,16 +51,19 @@ export function openAclEditor({ path, acl, stat }, user, done) {
         icon("plus"),
     );
     const recursive = element("input");
+    const confirmations = new Confirmations();
     const content = [
         element("p", { class: "mono" }, path),
         rows,
         addButton,
         stat.children > 0 && checkbox("Apply to all descendants", recursive),
         warning,
+        confirmations.element,
     ];
     openDialog("Change the ACL", content, {
         text: "Save",
         isLong: true,
+        onFailure,
         run: async (onProgress, signal) => {
             const changed = [...entries.values()].map((value) => value());
             const unnamed = changed.find(({ scheme, id }) => !id && scheme !== "auth");
@@ -66,8 +72,9 @@ export function openAclEditor({ path, acl, stat }, user, done) {
             if (withoutPassword) throw new Error(`The user ${withoutPassword.id} needs a password.`);
             const fields = { path, version: stat.aversion, czxid: stat.czxid, acl: changed, below: recursive.checked };
             try {
-                await save(fields, onProgress, signal);
+                const notes = await save(fields, confirmations, onProgress, signal);
                 notice(`Changed the ACL of ${path}${recursive.checked ? " and its descendants" : ""}`);
+                for (const note of notes) notice(note, "bad");
             } finally {
                 done(); // even a failed attempt may have changed some ACLs, and no event reports that
             }
@@ -75,15 +82,59 @@ export function openAclEditor({ path, acl, stat }, user, done) {
     });
 }
 
-async function save(fields, onProgress, signal) {
+/** What the user has agreed to. It applies only as long as the ACL in the form stays the same. */
+class Confirmations {
+    element = element("div", { class: "dialog-part", hidden: true });
+    allowsLockout = false;
+    #acl = null;
+    #box = null;
+    #fingerprints = "";
+
+    /** Returns the request's fields that confirm `acl`. */
+    fieldsFor(acl) {
+        if (JSON.stringify(acl) !== this.#acl) {
+            this.#acl = JSON.stringify(acl);
+            this.allowsLockout = false;
+            this.#box = null;
+            this.element.hidden = true;
+        }
+        return { even_without_me: this.allowsLockout, overwrite: this.#box?.checked ? this.#fingerprints : "" };
+    }
+
+    /** Names the znodes that have a custom ACL. The argument has the details of the API's error. */
+    askAboutCustomAcls({ znodes, overwrite }) {
+        this.#box = element("input");
+        this.#fingerprints = overwrite;
+        const text =
+            `${count(znodes.total, "znode has", "znodes have")} a custom ACL: ${pathList(znodes)}. ` +
+            "Overwriting an ACL cannot be undone, and can expose private data.";
+        this.element.replaceChildren(
+            element("p", { class: "form-warning", role: "note" }, text),
+            checkbox("Overwrite these ACLs", this.#box),
+        );
+        this.element.hidden = false;
+    }
+}
+
+/** Returns the server's notes. */
+async function save(fields, confirmations, onProgress, signal) {
+    const request = { ...fields, ...confirmations.fieldsFor(fields.acl) };
     try {
-        await runLongWrite("PUT", "acl", fields, onProgress, signal);
+        return await runLongWrite("PUT", "acl", request, onProgress, signal);
     } catch (error) {
         if (error.kind === "bad_version")
             throw new Error("Another client has changed the ACL. Close this dialog and review the change.");
+        if (error.kind === "custom_acls") confirmations.askAboutCustomAcls(error.details);
         if (error.kind !== "locks_out" || !confirm(`${error.message}\n\nSave anyway?`)) throw error;
-        await runLongWrite("PUT", "acl", { ...fields, even_without_me: true }, onProgress, signal);
+        confirmations.allowsLockout = true;
+        return save(fields, confirmations, onProgress, signal);
     }
+}
+
+function onFailure(progress, isFinal) {
+    const changed = describeCount(progress, "setting ACLs", "changed");
+    if (isFinal) return changed && [NOT_UNDONE, changed];
+    return [NOT_UNDONE, changed, "To change the rest, save again."];
 }
 
 function entryRow({ scheme, id, perms }, user, remove) {

@@ -54,7 +54,8 @@ class Row(NamedTuple):
 
 
 async def sessions_json(zk: Client, listing: Listing) -> dict[str, Any]:
-    """Return the `ids` of all sessions, and a description of the first ones, which are `shown`."""
+    """Return the `ids` of all sessions, and a description of the first ones, which are `shown`. The `lock`
+    of a contender is its parent."""
     ephemerals = ephemerals_in(listing)
     roles = await _read_roles(zk, ephemerals)
     first_rows: dict[int, Row] = {}
@@ -69,6 +70,7 @@ async def sessions_json(zk: Client, listing: Listing) -> dict[str, Any]:
         "shown": [
             {
                 "path": row.path,
+                "lock": parent_of(row.path) if _is_contender(row.path) else None,
                 "role": row.role.name.lower(),
                 "owner": row.owner,
                 "znodes": counts[row.session],

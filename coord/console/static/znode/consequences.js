@@ -6,7 +6,7 @@ import { pathList } from "../partial.js";
 import { draftsIn } from "./drafts.js";
 
 const DRAFTS_SHOWN = 8;
-const ROLE_TEXTS = { holder: "is held by", waiter: "is the waiter", other: "belongs to" };
+const ROLE_TEXTS = { holder: "is held by", waiter: "is awaited by", other: "belongs to" };
 
 /** Warns of the `ephemerals` in a preview of the API, or returns null if there are none. */
 export function ephemeralWarning(ephemerals, consequence) {
@@ -29,7 +29,7 @@ export function sessionWarning({ ids, shown }, earlier) {
     return element(
         "div",
         { class: "form-warning session-warning", role: "note" },
-        element("p", {}, "These sessions lose their ephemeral znodes:"),
+        element("p", {}, `The ephemeral znodes of ${count(ids.length + earlier, "session")} will be deleted:`),
         element(
             "ul",
             {},
@@ -45,9 +45,9 @@ export function sessionWarning({ ids, shown }, earlier) {
     );
 }
 
-function sessionRow({ path, role, owner, znodes }) {
+function sessionRow({ path, lock, role, owner, znodes }) {
     const others = znodes > 1 ? `, which owns ${count(znodes - 1, "more znode")} here` : "";
-    return element("li", {}, element("code", {}, path), ` ${ROLE_TEXTS[role]} ${owner}${others}`);
+    return element("li", {}, element("code", {}, lock ?? path), ` ${ROLE_TEXTS[role]} ${owner}${others}`);
 }
 
 /** Warns of unsaved edits at or below the `roots`, or returns null if there are none. */

@@ -1,7 +1,8 @@
-"""Keeps a server from starting empty while the volume of its dataDir is not mounted.
+"""Keeps a server from starting while the volume of its dataDir is not mounted.
 
-An unused mount point looks like a new dataDir, so the evidence has to lie elsewhere. The *mount point file*
-beside the saved member list contains the path at which the last start has found the volume.
+An unused mount point looks like a new dataDir, or has stale files that look like valid data, so the evidence
+has to lie elsewhere. The *mount point file* beside the saved member list contains the path at which the last
+start has found the volume.
 """
 
 from __future__ import annotations
@@ -15,29 +16,28 @@ from coord.config import Config
 from coord.internal import file_checks
 from coord.server.disk.disk_owner import WrongDisk
 from coord.storage.files import StorageFailed, delete_files, replace_durably
-from coord.storage.metadata_files import COORD_DIR
 
 
 def require_data_volume(data_dir: Path | None, members_file: Path | None) -> None:
-    """Raise `WrongDisk` if dataDir has no data, and its volume is not mounted. This only reads, so call it
-    before any step that creates a file."""
-    if data_dir is None or members_file is None or _may_have_data(data_dir / COORD_DIR):
+    """Raise `WrongDisk` if the recorded volume of dataDir is not mounted. This only reads, so call it before
+    any step that creates a file."""
+    if data_dir is None or members_file is None:
         return
     file = _mount_point_file(members_file)
-    remedy = f"To continue without the volume, run `{shlex.join(['rm', str(file.absolute())])}`"
+    command = shlex.join(["rm", str(file.absolute())])
+    remedy = f"Only if you have moved or discarded the data on purpose, run `{command}`"
     try:
         mount_point = Path(os.fsdecode(file.read_bytes()))
     except (FileNotFoundError, NotADirectoryError):
         return
     except OSError as error:  # After `StorageFailed`, a member would create its directory and try again.
         raise WrongDisk(
-            f"{data_dir} has no data, and the file that names its volume is unreadable: {error}. "
-            f"Make it readable. {remedy}"
+            f"the file that names the volume of {data_dir} is unreadable: {error}. Make it readable. {remedy}"
         ) from None
     if _resolved(data_dir).is_relative_to(mount_point) and not os.path.ismount(mount_point):
         raise WrongDisk(
-            f"expected this server's data on a volume at {mount_point}, but nothing is mounted there, and "
-            f"{data_dir} has no data: mount the volume. {remedy}"
+            f"expected this server's data on a volume at {mount_point}, but nothing is mounted there, so "
+            f"any files in {data_dir} may be stale: mount the volume. {remedy}"
         )
 
 
@@ -54,13 +54,6 @@ def record_data_volume(config: Config) -> None:
             replace_durably(file, [os.fsencode(mount_point)])
         elif file_checks.exists(file):
             delete_files([file])
-
-
-def _may_have_data(coord_dir: Path) -> bool:
-    try:
-        return any(file_checks.exists(coord_dir / name) for name in ("owner", "epochs"))
-    except OSError:  # The start reports that.
-        return True
 
 
 def _mount_point_file(members_file: Path) -> Path:

@@ -1,4 +1,4 @@
-"""A server does not start empty while its data volume is absent. The mounts are real, in a namespace."""
+"""A server does not start while its data volume is absent. The mounts are real, in a namespace."""
 
 from __future__ import annotations
 
@@ -102,15 +102,54 @@ SCENARIOS = {
         start()
         assert not record.exists()
     """,
-    "data that has left the volume starts": """
+    "stale files below the mount point are not served": """
+        start()
+        shell("umount volume && cp -a disk/data volume")
+        assert "any files in volume/data may be stale" in refusal()
+        shell("mount --bind disk volume")
+        start()
+    """,
+    "stale files are neither salvaged nor exported": """
+        start()
+        shell("umount volume && cp -a disk/data volume")
+        for arguments in (["salvage", "--write"], ["migrate", "--to-zookeeper", "back"]):
+            command = [sys.executable, "-m", "coord", *arguments, "zoo.cfg"]
+            assert "may be stale" in subprocess.run(command, capture_output=True, text=True).stderr
+    """,
+    "data that has left the volume starts after the advice": """
         start()
         shell("umount volume && cp -a disk/data volume && rm -r disk/data")
+        shell(refusal().split("`")[1])
         start()
         assert not record.exists()
+    """,
+    "data that has moved to another dataDir starts": """
+        start()
+        shell("umount volume && mv disk/data moved")
+        configure("moved")
+        start()
+    """,
+    "data that has moved to another volume at the same path starts": """
+        start()
+        shell("mkdir new && mount -t tmpfs none new && cp -a disk/data new")
+        shell("umount volume && mount --bind new volume")
+        start()
+    """,
+    "the member list may have a volume of its own, as in a pod": """
+        shell("mkdir members && mount -t tmpfs none members")
+        configure("volume/data", "membersFile=members/list")
+        start()
+        assert Path("members/list.mount").exists()
+        start()
     """,
     "an unreadable file is not taken for a missing one": """
         record.mkdir()
         assert "is unreadable" in refusal()
+        shell("rmdir zoo.cfg.members.mount")
+        start()
+        record.unlink()
+        record.mkdir()
+        assert "is unreadable" in refusal(), "even if the server has data"
     """,
     "a read-only directory does not prevent the start": """
         shell("mkdir etc && mount -t tmpfs -o ro none etc")

@@ -1,4 +1,4 @@
-"""A log from before a restore returns. No start and no command replays it on the restored state."""
+"""A log from before a restore or a migration returns. No start and no command replays it on the new state."""
 
 from __future__ import annotations
 
@@ -13,9 +13,14 @@ from coord.operating.backups.lost_writes import WritesLost
 from coord.operating.commands.restore import RestorePoint, load
 from coord.server.disk.recovery import load_newest_snapshot
 from coord.storage.files import StorageDamaged
+from coord.storage.log import Log
+from coord.wire.log_entry import Batch
+from coord.wire.records import Op
+from coord.zab.history import epoch_of
 from tests.unit.operating.backups import a_backup, zoo_cfg
 from tests.unit.server.test_recovery import config, is_recovering
 from tests.unit.server.test_returning_volumes import PATHS, on_disk, served, write_disk
+from tests.unit.takeover.sample_archives import SAMPLE, unpacked
 
 pytestmark = pytest.mark.posix("shares the helpers of the tests of links")
 
@@ -71,3 +76,23 @@ def test_only_members_with_the_same_token_begin_at_the_same_zxid(tmp_path):
     one, same, other = states
     assert (one.zxid, one.fingerprint) == (same.zxid, same.fingerprint)
     assert one.zxid != other.zxid
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tokens", ["ab", "ba"])
+def test_a_repeated_migration_refuses_the_log_of_the_first(tmp_path, tokens):
+    """The first migration's zxid is the lower one with one order of the tokens, and else the higher one."""
+    unpacked(SAMPLE, tmp_path / "zookeeper")
+    migrate = ["migrate", str(tmp_path / "zookeeper"), zoo_cfg(tmp_path), "--token"]
+    coord_dir = tmp_path / "0/coord"
+    assert main([*migrate, tokens[0] * 16]) == 0
+    migrated_zxid = load_newest_snapshot(coord_dir / "snapshots").zxid
+    zxid = (epoch_of(migrated_zxid) + 1 << 32) + 1
+    log = Log.open(tmp_path / "rehearsal", after_zxid=migrated_zxid)
+    log.append(zxid, zxid, Batch(zxid, 0, [(0, 0, int(Op.NOOP), (), b"")]).encode())
+    log.close()
+    shutil.rmtree(coord_dir)
+    assert main([*migrate, tokens[1] * 16]) == 0
+    shutil.copytree(tmp_path / "rehearsal", coord_dir / "log", dirs_exist_ok=True)
+    with pytest.raises(StorageDamaged):
+        served(Config(data_dir=tmp_path / "0"))

@@ -12,6 +12,7 @@ from coord.operating.backups.new_ensemble import convert_migrated_state
 from coord.operating.takeover.coord_files import TokenMismatch, check_token, new_token
 from coord.state.machine import Machine
 from coord.state.quotas import usage_data, within_hard_limits
+from coord.zab.history import COUNTER_MAX, counter_of
 from tests.unit.takeover.small_snapshots import STATS, member
 
 
@@ -59,6 +60,24 @@ def test_a_member_that_would_form_another_ensemble_is_refused(
         check_token(token, follower)
     check_token("a token that the operator has chosen", follower)
     assert ensemble_id(follower, token) != ensemble_id(leader, token)
+
+
+def test_only_members_with_the_same_token_begin_at_the_same_zxid(tmp_path: Path) -> None:
+    machines = [member(tmp_path) for _ in range(3)]
+    for machine, token in zip(machines, ["a" * 16, "a" * 16, "b" * 16], strict=True):
+        convert_migrated_state(machine, token, Config())
+    one, same, other = machines
+    assert (one.zxid, one.fingerprint) == (same.zxid, same.fingerprint)
+    assert one.zxid != other.zxid
+    assert COUNTER_MAX - counter_of(one.zxid) > 1 << 24, "a takeover appends entries to this epoch"
+
+
+def test_a_member_that_an_earlier_version_has_migrated_is_refused(tmp_path: Path) -> None:
+    """These values are from 0.16.0, which gives the same state another zxid."""
+    machine = member(tmp_path)
+    with pytest.raises(TokenMismatch, match="the same version of coord"):
+        check_token("00000000000000000000000000000000-9db38fa7", machine)
+    assert ensemble_id(machine, "a token that the operator has chosen") != "6d2db5234aa63eb8"
 
 
 def test_a_quota_has_its_real_usage(tmp_path: Path) -> None:

@@ -13,7 +13,8 @@ import os
 import pickle
 import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Final
 
 import trio
@@ -73,12 +74,12 @@ class NoDisk(MemoryDisk):
         return batch.ticket
 
 
-async def serve_read_replica(config: Config) -> None:
+async def serve_read_replica(config: Config, signals: AsyncIterator[int]) -> None:
     """Serve until a signal arrives or the parent server exits."""
     supervisor = Supervisor(config, Environment(memory_disk=NoDisk()), hooks=OperatorHooks)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_follow, supervisor, nursery.cancel_scope)
-        await serve(supervisor)
+        await serve(supervisor, signals)
         nursery.cancel_scope.cancel()
 
 
@@ -161,7 +162,7 @@ def main() -> int:
         print(CODE_CHANGED, file=sys.stderr)
         return EXIT_FAILED
     allow_open_files()
-    return run(serve_read_replica, config)
+    return run(partial(serve_read_replica, config))
 
 
 if __name__ == "__main__":

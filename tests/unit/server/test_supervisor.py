@@ -57,6 +57,11 @@ def full_disk() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
 
 
+async def serve_until_signal(supervisor: Supervisor) -> None:
+    with trio.open_signal_receiver(STOP_SIGNAL) as signals:
+        await serve(supervisor, signals)
+
+
 async def write_forever(zk: coord.Client) -> None:
     while True:
         await zk.set("/a", bytes(50_000))
@@ -75,7 +80,7 @@ async def test_a_member_returns_when_its_disk_works_again(
         return [text for text in caplog.messages if "disk" in text]
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(serve, returning)
+        nursery.start_soon(serve_until_signal, returning)
         async with coord.connect(f"{HOST}:{config.client_port}") as zk:
             await zk.create("/a", b"1")
             assert returning._server is not None
@@ -143,7 +148,7 @@ async def test_signals_end_a_member_that_waits_for_its_disk(caplog: pytest.LogCa
     caplog.set_level(logging.INFO)
     nowhere = member(IMPOSSIBLE_DIRECTORY)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(serve, Supervisor(nowhere, backoff=Backoff(0.01, 0.02)))
+        nursery.start_soon(serve_until_signal, Supervisor(nowhere, backoff=Backoff(0.01, 0.02)))
         await until(lambda: "the disk is still failing" in caplog.messages)
         signal.raise_signal(STOP_SIGNAL)
     gc.unfreeze()

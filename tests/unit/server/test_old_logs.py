@@ -42,7 +42,7 @@ def data_dir(tmp_path: Path) -> Path:
 
 
 def test_a_standalone_server_refuses_the_log(data_dir):
-    with pytest.raises(StorageDamaged, match="from before a restore, move its files away"):
+    with pytest.raises(StorageDamaged, match="from before a restore or a migration, move its files away"):
         served(Config(data_dir=data_dir))
     for segment in (data_dir / "coord/log").iterdir():
         segment.rename(data_dir / segment.name)

@@ -49,7 +49,7 @@ export function handleKeys(writable) {
     for (const key of ["e", "n", "m", "Delete"])
         actions[key] = () => dispatchEvent(new CustomEvent("znode-key", { detail: key }));
     addEventListener("keydown", (event) => {
-        const isTyping = event.target.closest?.("input:not([type=checkbox]), textarea");
+        const isTyping = event.target.closest?.("input:not([type=checkbox]), textarea, select");
         const action = actions[event.key];
         if (isTyping || isDialogOpen() || !action || event.ctrlKey || event.metaKey || event.altKey) return;
         event.preventDefault();

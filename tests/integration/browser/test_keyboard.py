@@ -146,3 +146,14 @@ def test_a_place_in_the_data_is_found_and_shown(page: Any, address: str, zk: Any
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name=f"{root}/a", exact=True)).to_be_visible()
     expect(page.get_by_role("tree")).to_be_focused()
+
+
+def test_letters_choose_an_order_in_the_sort_menu(page: Any, address: str, zk: Any, root: str) -> None:
+    for name in "abcd":
+        zk.create(f"{root}/{name}")
+    page.goto(f"{address}#/tree{root}")
+    order = page.get_by_label("Order of the children")
+    expect(order).to_be_visible()
+    order.press("n")
+    expect(order).to_have_value("newest")
+    expect(page.get_by_role("dialog")).to_have_count(0)

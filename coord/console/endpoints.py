@@ -238,4 +238,5 @@ def json_endpoint(
 
 
 def _login_json(login: Login | None) -> dict[str, Any]:
-    return {"login": id_of(login), "user": login.user if login else None}
+    user, scheme = (login.user, login.credentials[0][0]) if login else (None, None)
+    return {"login": id_of(login), "user": user, "scheme": scheme}

@@ -3,11 +3,11 @@
 import { bindToLogin, endRequests, readUnbound } from "./api.js";
 
 export const loginChanges = new EventTarget();
-const ANONYMOUS = { login: "anonymous", user: null };
+const ANONYMOUS = { login: "anonymous", user: null, scheme: null };
 const otherWindows = new BroadcastChannel(`coord-login ${location.pathname}`);
 let current = ANONYMOUS;
 
-/** Returns {login, user, isUrlGone}: the login's id, the user's name or null, and whether the console has moved. */
+/** Returns {login, user, scheme, isUrlGone}: the login's id, its user and scheme, and whether the console has moved. */
 export function currentLogin() {
     return current;
 }

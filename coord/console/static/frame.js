@@ -51,7 +51,7 @@ export function showTools(info) {
     setDefaultScheme(login_scheme);
     keepRecentOf(user);
     followLogin(info);
-    clearOnLoginChange(user);
+    clearOnLoginChange(info);
     showReadOnly(writable);
     const login = document.getElementById("user-button");
     login.addEventListener("click", () => openLogin(user));

@@ -72,11 +72,11 @@ def open_window(profile: Any, address: str, path: str) -> Any:
     return page
 
 
-def submit_login(page: Any, user: str) -> None:
+def submit_login(page: Any, user: str, scheme: str = "sasl") -> None:
     page.get_by_role("button", name="Log in").first.press("Enter")
     page.get_by_label("User", exact=True).fill(user)
     page.get_by_label("Password").fill(PASSWORDS[user])
-    page.get_by_label("Scheme").select_option("sasl")
+    page.get_by_label("Scheme").select_option(scheme)
     page.get_by_label("Password").press("Enter")
 
 
@@ -258,3 +258,52 @@ def test_the_dot_is_not_green_until_the_znodes_are_watched(profile: Any, address
     expect(page.locator("#connection")).to_have_attribute("data-kind", "warn")
     profile.unroute("**/api/live")
     expect_live(page)
+
+
+def fill_in_new_znode(page: Any) -> None:
+    page.get_by_role("button", name="New").click()
+    page.get_by_role("textbox", name="Name").fill("plans")
+    page.get_by_role("textbox", name="Data").fill("<b>written by ann</b>")
+
+
+def test_the_input_of_a_dialog_is_hidden_until_its_user_returns(
+    profile: Any, address: str, zk: Any, root: str
+) -> None:
+    other = open_window(profile, address, root)
+    log_in(other, "ann")
+    page = open_window(profile, address, root)
+    fill_in_new_znode(page)
+    log_out(other)
+    expect(page.locator("main")).to_contain_text("Your input in a dialog is hidden")
+    page.get_by_role("button", name="Reload").press("Enter")
+    for user, scheme in (("bob", "sasl"), ("ann", "digest")):
+        submit_login(page, user, scheme)
+        expect(page.locator("main")).to_contain_text(f"You are logged in as {user}")
+        expect(page.locator("main")).to_contain_text("Your input in a dialog is hidden")
+        assert "written by ann" not in page.content()
+        expect(page.get_by_role("textbox")).to_have_count(0)
+    submit_login(page, "ann")
+    expect(page.get_by_label("New znode: Name")).to_have_value("plans")
+    expect(page.get_by_label("New znode: Data")).to_have_value("<b>written by ann</b>")
+    assert zk.children(root) == []
+
+
+def test_the_input_of_a_dialog_is_not_submitted_as_another_user(
+    profile: Any, address: str, zk: Any, root: str
+) -> None:
+    page = open_window(profile, address, root)
+    log_in(page, "ann")
+    fill_in_new_znode(page)
+    expect_live(page)
+    page.evaluate(HIDE, True)
+    profile.clear_cookies()
+    page.keyboard.press("Control+s")
+    expect(page.locator("main")).to_contain_text("Your input in a dialog is hidden")
+    assert zk.children(root) == []
+
+
+def test_a_window_with_an_empty_dialog_follows_a_login(profile: Any, address: str, root: str) -> None:
+    page = open_window(profile, address, root)
+    page.get_by_role("button", name="New").click()
+    log_in(open_window(profile, address, root), "ann")
+    expect(page.locator("#user-button")).to_have_accessible_name("Logged in as ann")

@@ -104,12 +104,12 @@ async def poll_acl_version(zk: Client, path: str, notify: Callable[[int | None],
     reported: int | None = -1
     while True:
         try:
-            stat = await zk.exists(path)
-            version = stat.aversion if stat else reported
+            _, stat = await zk.get_acl(path)
+            version: int | None = stat.aversion
         except NoAuth:
             version = None
         except CoordError:
-            version = reported  # the stream reports an outage separately
+            version = reported  # the stream reports a deletion or an outage separately
         if version != reported:
             reported = version
             await notify(version)
@@ -170,16 +170,12 @@ class PageWatches:
         self.set_paths(paths)
 
     async def _poll_acl(self, path: str, scope: trio.CancelScope) -> None:
-        is_first = True
-
         async def notify(version: int | None) -> None:
-            nonlocal is_first
             await self._emit({"acl": {"path": path, "version": version}})
-            if not is_first:  # Watch the znode again, because the former ACL may have forbidden that.
-                paths = set(self._watched)
-                self.set_paths(paths - {path})
-                self.set_paths(paths)
-            is_first = False
+            # Watch the znode again, because an earlier ACL may have forbidden that.
+            paths = set(self._watched)
+            self.set_paths(paths - {path})
+            self.set_paths(paths)
 
         with scope:
             await poll_acl_version(self._zk, path, notify)

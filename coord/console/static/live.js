@@ -2,7 +2,7 @@
 //
 // `live` dispatches these events:
 // - "znode" {path, stat}: the current state of each path, then each change. `stat` is null for a missing znode.
-// - "acl" {path, version}: the ACL's current version, then each change. It is null if the user may not read the znode.
+// - "acl" {path, version}: the ACL's current version, then each change. It is null if the user may not read the ACL.
 // - "unwatched" Set: the paths beyond the limit, for which no "znode" events arrive.
 // - "members": a sample of all servers.
 // - "state" {text, kind}: the state of the connection.

@@ -2,7 +2,9 @@
 
 import { join } from "../routes.js";
 
-const drafts = new Map(); // path -> {base, text}; `base` is the response of /api/znode that the edit started from
+// `base` is the response of /api/znode that the edit started from. `acl` is the last ACL that the page has shown, or
+// null if that was hidden. A deleted znode is recreated with it.
+const drafts = new Map(); // path -> {base, acl, text}
 
 addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefault());
 
@@ -17,6 +19,10 @@ export function allDrafts() {
 
 export function keepDraft(path, draft) {
     drafts.set(path, draft);
+}
+
+export function setDraftAcl(path, acl) {
+    if (drafts.has(path)) drafts.get(path).acl = acl;
 }
 
 export function dropDraft(path) {

@@ -20,6 +20,7 @@ import { compress, readZnode } from "./gzip.js";
 export function editorCard(path, znode, done) {
     const draft = draftOf(path);
     let base = draft?.base ?? znode; // the state of the znode that the edit started from
+    let { acl } = draft ?? znode; // see drafts.js
     const originalText = textOf(fromBase64(base.data));
     let isSaving = false;
     let hasConflict = false; // if true, only the buttons of the conflict warning can save
@@ -57,12 +58,12 @@ export function editorCard(path, znode, done) {
     let savedText = field.text;
     if (draft) {
         field.text = draft.text;
-        keepDraft(path, { base, text: field.text });
+        keepDraft(path, { base, acl, text: field.text });
     }
 
     function onChange() {
         if (field.text === savedText) dropDraft(path);
-        else keepDraft(path, { base, text: field.text });
+        else keepDraft(path, { base, acl, text: field.text });
         validate();
     }
 
@@ -156,13 +157,16 @@ export function editorCard(path, znode, done) {
         }
     }
 
-    /** Updates the znode and returns its new Stat, or recreates the znode if `expected` is null. */
+    /**
+     * Updates the znode and returns its new Stat, or recreates the znode if `expected` is null. The text is compressed
+     * if the data that it replaces is.
+     */
     async function write(expected) {
         const text = encoded(field.text);
-        const data = base.compressed ? await compress(text) : text;
+        const data = (expected ?? base).compressed ? await compress(text) : text;
         const { stat } =
             expected === null
-                ? await send("POST", "znode", { path, data, acl: base.acl })
+                ? await send("POST", "znode", { path, data, acl })
                 : await send("PUT", "znode", {
                       path,
                       version: expected.stat.version,
@@ -192,7 +196,7 @@ export function editorCard(path, znode, done) {
             base = current; // it was changed, and changed back
             return clearConflict();
         }
-        const canWrite = current === null ? canCreateAgain(base) : current.stat !== null;
+        const canWrite = current === null ? canCreateAgain(base.stat, acl) : current.stat !== null;
         conflict.replaceChildren(showConflict(current, field.text, finish, canWrite && (() => store(current))));
         conflict.scrollIntoView({ block: "nearest" });
     }
@@ -208,6 +212,12 @@ export function editorCard(path, znode, done) {
         if (!isSaving && (hasConflict || stat?.mzxid !== base.stat.mzxid)) checkConflict();
     }
 
+    /** Called when the page shows another ACL, which decides whether the znode can be recreated. */
+    function setAcl(shown) {
+        acl = shown;
+        if (hasConflict && !isSaving) checkConflict();
+    }
+
     /**
      * Called once the card is in the DOM. `typed` is what the user has typed since requesting the editor, or null if
      * the editor opens by itself. The caret moves to `offset` in the data.
@@ -220,7 +230,7 @@ export function editorCard(path, znode, done) {
     }
 
     validate();
-    return { card, begin, trySaving, changedElsewhere };
+    return { card, begin, trySaving, changedElsewhere, setAcl };
 }
 
 /** Returns the line ending of the znode's text, or null if it is mixed. The editor itself uses only "\n". */
@@ -234,6 +244,6 @@ function lineEnd(text) {
  * complete ACL is also required, or the new znode would be open to others or closed to its owners. A server sends "x"
  * instead of a password hash to users who lack the admin permission.
  */
-function canCreateAgain({ acl, stat }) {
+function canCreateAgain(stat, acl) {
     return stat.session === null && acl !== null && !acl.some(({ id }) => id.endsWith(":x"));
 }

@@ -7,13 +7,14 @@ import { icon } from "../icons.js";
 import { openLogin, requiredLoginButton } from "../login.js";
 import { reportError } from "../notices.js";
 
-/** `user` is the logged-in user, or null. ZooKeeper does not report a wrong digest password. */
-export function permissionDenied(user) {
+/** `user` and `scheme` describe the login, and are null without one. */
+export function permissionDenied(user, scheme) {
+    const subject = user === null ? "You do" : `The user ${user} does`;
     const message =
-        user === null
-            ? "You do not have permission to read this znode. Log in as a user who does."
-            : `Either ${user} does not have permission to read this znode, or the password was wrong. ` +
-              "ZooKeeper does not reject wrong digest passwords, so try logging in again.";
+        scheme === "digest"
+            ? `Either ${user} does not have permission to read this znode, or the password was wrong. ` +
+              "ZooKeeper does not reject wrong digest passwords, so try logging in again."
+            : `${subject} not have permission to read this znode. Log in as a user who does.`;
     return element(
         "section",
         { class: "card empty" },

@@ -15,7 +15,7 @@ import { fromBase64, textOf } from "./bytes.js";
 import { openCreate } from "./create.js";
 import { ChildrenCard } from "./children.js";
 import { dataCard } from "./data.js";
-import { draftOf, keepDraft } from "./drafts.js";
+import { draftOf, keepDraft, setDraftAcl } from "./drafts.js";
 import { editorCard } from "./editor.js";
 import { statCard, summary } from "./stat.js";
 import { heading } from "./heading.js";
@@ -32,8 +32,8 @@ const READ_DELAY = 90; // ms: moving through the tree by keyboard must not read 
 
 export class ZnodeView {
     /** The argument is the response of /api/console. */
-    constructor({ writable, user, has_archive }) {
-        Object.assign(this, { writable, user, hasArchive: has_archive });
+    constructor({ writable, user, scheme, has_archive }) {
+        Object.assign(this, { writable, user, scheme, hasArchive: has_archive });
         this.container = element("section", { class: "znode", tabindex: -1, "aria-label": "Znode" });
         this.reset();
         addEventListener("znode-key", ({ detail }) => this.onShortcut(detail));
@@ -91,19 +91,30 @@ export class ZnodeView {
             this.container.inert = false;
             this.znode = znode;
             remember(path);
-            if (this.znode.stat) this.draw(before?.stat);
-            else this.showError(permissionDenied(this.user));
+            setDraftAcl(path, znode.acl);
+            if (znode.stat) this.draw(before?.stat);
+            else this.showUnreadable();
             this.applyEarlyChanges();
         } catch (error) {
             if (error.name === "AbortError" || path !== this.path) return;
             this.container.inert = false;
-            this.znode = null;
-            this.showError(
-                readError(error, path, () => this.read(), this.hasArchive && (() => this.openVersions())),
-                error.kind === "no_node",
-            );
+            if (!this.editor) this.showReadError(error); // the editor reports a deletion itself
         }
         this.container.removeAttribute("aria-busy");
+    }
+
+    showReadError(error) {
+        this.znode = null;
+        this.showError(
+            readError(error, this.path, () => this.read(), this.hasArchive && (() => this.openVersions())),
+            error.kind === "no_node",
+        );
+    }
+
+    /** A user who may not read the znode may still be allowed to read and change its ACL. */
+    showUnreadable() {
+        this.showError(permissionDenied(this.user, this.scheme));
+        if (this.znode.acl) this.container.append(this.aclPart());
     }
 
     showError(message, isMissing = false) {
@@ -117,20 +128,20 @@ export class ZnodeView {
     onZnodeChange({ path, stat }) {
         this.children?.onZnodeChange({ path, stat });
         if (path !== this.path) return;
-        if (this.editor) return this.editor.changedElsewhere(stat);
+        this.editor?.changedElsewhere(stat);
         if (this.isMissing && stat) this.read(); // it was created again
         if (!this.znode) {
             this.earlyChanges.znode = { path, stat };
             return;
         }
         const { mzxid, aversion, pzxid } = this.znode.stat ?? {};
-        if (stat?.mzxid !== mzxid || stat.aversion !== aversion || stat.pzxid !== pzxid) this.read();
+        if (!stat || stat.mzxid !== mzxid || stat.aversion !== aversion || stat.pzxid !== pzxid) this.read();
     }
 
     onAclChange({ path, version }) {
         if (path !== this.path) return;
         if (!this.znode) this.earlyChanges.acl = { path, version };
-        else if (version !== (this.znode.stat?.aversion ?? null)) this.read();
+        else if (version !== (this.znode.acl_stat?.aversion ?? null)) this.read();
     }
 
     /** An event that has overtaken the response may be newer than that response. */
@@ -146,26 +157,21 @@ export class ZnodeView {
         const { path, stat } = this.znode;
         const old = this.parts;
         this.isMissing = false;
-        const isNew = (field) => !old || before?.[field] !== stat[field];
+        const isNew = (field) => !old || before?.czxid !== stat.czxid || before[field] !== stat[field];
         const parts = {
             summary: summary(stat, this.znode.compressed),
             data: isNew("mzxid") ? this.dataPart() : old.data,
             children: isNew("pzxid") ? this.childrenPart() : old.children,
             stat: statCard(stat),
-            acl: isNew("aversion")
-                ? aclCard(this.znode.acl, this.writable && (() => this.editAcl()))
-                : old.acl,
+            acl: isNew("aversion") ? this.aclPart() : old.acl,
         };
         this.parts = parts;
+        if (isNew("aversion")) this.editor?.setAcl(this.znode.acl);
         if (!old) {
             const cards = element("div", { class: "cards" }, parts.stat, parts.acl);
-            this.container.replaceChildren(
-                heading(path, this.actions()),
-                parts.summary,
-                parts.data,
-                parts.children,
-                cards,
-            );
+            const above = [heading(path, this.actions()), parts.summary];
+            if (this.editor) return this.surroundEditor(above, [parts.children, cards]);
+            this.container.replaceChildren(...above, parts.data, parts.children, cards);
             if (this.earlyInput && this.canEdit) this.edit(this.earlyInput.value);
             else if (this.earlyInput) notice(BINARY_DATA_MESSAGE, "bad");
             else if (this.writable && draftOf(path)) this.edit(null);
@@ -177,6 +183,16 @@ export class ZnodeView {
         for (const name of Object.keys(parts))
             if (old[name] !== parts[name]) old[name].replaceWith(parts[name]);
         if (old.data !== parts.data) parts.data.classList.add("flash");
+    }
+
+    /** Draws a znode that was missing, without moving the editor of its draft, which would lose the focus. */
+    surroundEditor(above, below) {
+        this.container.firstElementChild.replaceWith(...above);
+        this.container.append(...below);
+    }
+
+    aclPart() {
+        return aclCard(this.znode.acl, this.writable && (() => this.editAcl()));
     }
 
     /** Returns the data card, in the format that the user has chosen for this znode. */
@@ -236,14 +252,17 @@ export class ZnodeView {
     }
 
     editAcl() {
-        openAclEditor(this.znode, this.user, () => this.read());
+        // The server can compare the czxid only if the user may read the znode.
+        const stat = this.znode.stat ?? { ...this.znode.acl_stat, czxid: undefined };
+        openAclEditor({ ...this.znode, stat }, this.user, () => this.read());
     }
 
     openVersions() {
         const { path, znode } = this;
         const editVersion = (text, { acl }) => {
             // A deleted znode is recreated with its former ACL.
-            keepDraft(path, { base: znode ?? { data: "", acl, stat: { session: null } }, text });
+            const base = znode ?? { data: "", acl, stat: { session: null } };
+            keepDraft(path, { base, acl: (this.znode ?? base).acl, text });
             if (this.path === path)
                 this.edit("", this.editor?.card ?? this.parts?.data ?? this.container.lastElementChild);
         };

@@ -45,6 +45,8 @@ async def search(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
     may be more matches. Case and accents are ignored. A term with a slash is matched against the whole path,
     and any other term against the name. The last line also names any unreadable znodes in `hidden`.
 
+    `known` has one path per line. The search includes these znodes even if it may not list their parents.
+
     If the term is the path of an existing znode, the first line has ``"exists": true``.
     """
     text = get_str(query, "text").strip()
@@ -52,7 +54,9 @@ async def search(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
     if not term:
         raise ApiError(400, "bad_request", "text: expected a non-empty search term")
     with_data = get_str(query, "data", "") == "1"
-    walk = SearchWalk(zk, get_str(query, "below", "/"))
+    known = [path for path in get_str(query, "known", "").split("\n") if path]
+    existing = [path for path in known if await _is_existing_path(zk, path)]
+    walk = SearchWalk(zk, get_str(query, "below", "/"), known=existing)
     if await _is_existing_path(zk, text):
         await emit({"found": [], "seen": walk.seen, "exists": True})
     count = 0

@@ -7,6 +7,7 @@ import { icon } from "./icons.js";
 import { showModal } from "./modal.js";
 import { hiddenNotes } from "./partial.js";
 import { recent } from "./recent.js";
+import { knownPaths } from "./tree/known_znodes.js";
 import { count, number } from "./format.js";
 
 const DEBOUNCE = 220; // ms after the last key
@@ -78,7 +79,7 @@ export function openSearch() {
             let matchCount = 0;
             for await (const part of readLines(
                 "search",
-                { text, data: withData.checked ? 1 : 0 },
+                { text, data: withData.checked ? 1 : 0, known: knownPaths().join("\n") },
                 signal,
             )) {
                 if (part.exists) {

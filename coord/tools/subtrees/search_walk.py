@@ -27,9 +27,12 @@ class SearchWalk:
     `depth_first`, the walk keeps only the children of one batch for each level.
 
     A znode that has been deleted in the meantime, or may not be read, is treated as having no children.
+    However, the paths in `known` count as the children of a parent that may not be read.
     """
 
-    def __init__(self, zk: Client, root: str, *, depth_first: bool = False) -> None:
+    def __init__(
+        self, zk: Client, root: str, *, depth_first: bool = False, known: Iterable[str] = ()
+    ) -> None:
         self._zk = zk
         self._root = root
         self._depth_first = depth_first
@@ -37,6 +40,11 @@ class SearchWalk:
         self._batch_size = 1
         self._count_requests = 0
         self._skipped: set[str] = set()
+        self._known_children: dict[str, list[str]] = {}
+        for path in set(known):
+            parent, _, name = path.rpartition("/")
+            if name:
+                self._known_children.setdefault(parent or "/", []).append(name)
         self.seen = 1
         """The number of znodes found so far."""
         self.hidden: list[str] = []
@@ -62,9 +70,13 @@ class SearchWalk:
             check_listed_paths(self._zk.chroot, paths, "search")
         replies = await read_many(self._zk, [GetChildren(path) for path in paths], batch=count)
         self.hidden += [path for path, reply in zip(paths, replies, strict=True) if isinstance(reply, NoAuth)]
+        child_lists = [
+            self._known_children.get(path) if isinstance(reply, NoAuth) else reply
+            for path, reply in zip(paths, replies, strict=True)
+        ]
         listed = [
             (path, sort_names(names))
-            for path, names in zip(paths, replies, strict=True)
+            for path, names in zip(paths, child_lists, strict=True)
             if names and isinstance(names, list)
         ]
         children: list[str] = []

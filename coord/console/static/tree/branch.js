@@ -4,6 +4,7 @@
 
 import { read } from "../api.js";
 import { join } from "../routes.js";
+import { addKnown, knownChildren } from "./known_znodes.js";
 
 const PAGE_SIZE = 100;
 const READ_MAX = 500;
@@ -11,7 +12,7 @@ const READ_MAX = 500;
 export class Branch {
     constructor(path) {
         this.path = path;
-        this.stat = null;
+        this.stat = null; // null if the user may not list the children
         this.total = 0;
         this.children = new Map(); // position -> {name, stat, changedAt}
         this.positions = new Map(); // name -> position, for the loaded children
@@ -59,15 +60,20 @@ export class Branch {
         const count = Math.min(READ_MAX, Math.ceil(Math.max(1, last - from) / PAGE_SIZE) * PAGE_SIZE);
         const find = this.open.map((entry) => entry.name);
         if (name !== null) find.push(name);
-        const response = await read("children", { path: this.path, from, count, find });
+        let response;
+        try {
+            response = await read("children", { path: this.path, from, count, find });
+        } catch (error) {
+            if (error.kind !== "no_auth") throw error;
+            await Promise.all(find.map((child) => addKnown(join(this.path, child))));
+            return this.showKnownChildren();
+        }
         const before = this.stat;
         if (response.stat.pzxid < before?.pzxid) return; // a newer response has already arrived
         if (before?.pzxid !== response.stat.pzxid || before?.cversion !== response.stat.cversion) {
             this.children.clear();
             this.positions.clear();
-            this.open = this.open.filter((entry) => response.places.has(entry.name));
-            for (const entry of this.open) entry.position = response.places.get(entry.name);
-            this.open.sort((entry, other) => entry.position - other.position);
+            this.moveOpenChildren(response.places);
         }
         this.stat = response.stat;
         this.total = response.total;
@@ -78,6 +84,24 @@ export class Branch {
             this.positions.set(child.name, from + offset);
         }
         this.requestedPositions = response.places;
+    }
+
+    /** Replaces a child list that the user may not read. */
+    showKnownChildren() {
+        const children = knownChildren(this.path);
+        this.stat = null;
+        this.total = children.length;
+        this.children = new Map(children.entries());
+        this.positions = new Map(children.map(({ name }, position) => [name, position]));
+        this.requestedPositions = new Map();
+        this.moveOpenChildren(this.positions);
+    }
+
+    /** `positions` maps names to their new positions. An expanded child that it lacks has been deleted. */
+    moveOpenChildren(positions) {
+        this.open = this.open.filter((entry) => positions.has(entry.name));
+        for (const entry of this.open) entry.position = positions.get(entry.name);
+        this.open.sort((entry, other) => entry.position - other.position);
     }
 
     /** Returns the position of a child that is loaded, or that the last read requested by name. */

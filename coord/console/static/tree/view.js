@@ -7,6 +7,7 @@ import { reportError } from "../notices.js";
 import { VirtualList } from "../virtual_list.js";
 import { Branch } from "./branch.js";
 import { handleTreeKey } from "./keys.js";
+import { dropKnown } from "./known_znodes.js";
 import { drawRow } from "./row.js";
 
 const LOAD_DELAY = 60; // ms: fast scrolling through 100,000 children loads only the rows where it stops
@@ -150,14 +151,19 @@ export class TreeView {
 
     /** Handles a change to a visible or expanded znode. */
     async onZnodeChange({ path, stat }) {
-        if (!this.list || !stat) return; // a deletion shows up in the parent's watched child list
+        if (!this.list) return;
+        if (!stat && !dropKnown(path)) return; // the deletion shows up in the parent's watched child list
         const branches = [...this.root.all()];
         const parent = path === "/" ? null : branches.find((branch) => branch.path === parentOf(path));
+        if (!stat) {
+            if (parent?.stat === null) parent.showKnownChildren();
+            return this.refreshRows();
+        }
         const child = parent?.children.get(parent.positions.get(nameOf(path)));
         if (child && child.stat?.mzxid < stat.mzxid) child.changedAt = Date.now();
         if (child) child.stat = stat;
         const branch = branches.find((branch) => branch.path === path);
-        if (branch?.stat && (branch.stat.pzxid !== stat.pzxid || branch.stat.cversion !== stat.cversion)) {
+        if (branch && (branch.stat?.pzxid !== stat.pzxid || branch.stat.cversion !== stat.cversion)) {
             const top = this.top && parentOf(this.top.path) === path ? nameOf(this.top.path) : null;
             await branch.read(...this.visibleRangeOf(branch), top).catch(reportUnlessDeleted);
         }

@@ -274,6 +274,9 @@ def test_the_input_of_a_dialog_is_hidden_until_its_user_returns(
     page = open_window(profile, address, root)
     fill_in_new_znode(page)
     log_out(other)
+    expect(other.locator("#user-button")).to_have_accessible_name("Log in")
+    expect_live(other)
+    other.close()  # each further login would reload it
     expect(page.locator("main")).to_contain_text("Your input in a dialog is hidden")
     page.get_by_role("button", name="Reload").press("Enter")
     for user, scheme in (("bob", "sasl"), ("ann", "digest")):

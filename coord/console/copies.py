@@ -40,6 +40,7 @@ from coord.tools.subtrees.walk import (
     batches,
     batches_to_read,
     for_each,
+    get_acls,
     read_batch,
     without_missing,
 )
@@ -282,7 +283,7 @@ def _check_equal(original: Metadata, copied: Metadata, *, has_equal_data: bool) 
 async def _read_metadata(zk: Client, paths: Sequence[str], *, with_temporary: bool) -> dict[str, Metadata]:
     """Return the ACL and the Stat of each of the znodes that exists."""
     found: dict[str, Metadata] = {}
-    for path, (acl, stat) in without_missing(paths, await for_each(paths, zk.get_acl), "copy").items():
+    for path, (acl, stat) in (await get_acls(zk, paths, "copy")).items():
         entries = frozenset(entry for entry in acl if with_temporary or not is_temporary(entry))
         found[path] = Metadata(path, entries, stat)
     return found

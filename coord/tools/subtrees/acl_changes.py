@@ -18,7 +18,7 @@ from coord.tools.server_queries import CONFIG_PATH
 from coord.tools.subtrees.access_checks import WRONG_VERSION, AccessChecks
 from coord.tools.subtrees.acl_rules import is_stored_form
 from coord.tools.subtrees.commands import find_all
-from coord.tools.subtrees.walk import PATHS_PER_STEP, batches, for_each, without_missing
+from coord.tools.subtrees.walk import PATHS_PER_STEP, batches, for_each, get_acls, without_missing
 
 OPERATION: Final = "setAcl"
 
@@ -128,7 +128,7 @@ class _AclChange:
         custom: dict[str, Stat] = {}
         with out.progress("reading ACLs", len(all_paths)) as advance:
             for paths in batches(all_paths, size=len, count=PATHS_PER_STEP):
-                found = without_missing(paths, await for_each(paths, self._zk.get_acl), OPERATION)
+                found = await get_acls(self._zk, paths, OPERATION)
                 for path, (stored, stat) in found.items():
                     self._checked_versions[path] = stat.aversion
                     if self._is_custom(path, stored):

@@ -12,10 +12,12 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from coord import ACL, Client, CoordError, NoNode, Stat
+from coord.client.compound_operations import send_together
+from coord.client.operations import SingleRequest
 from coord.limits import TTL_MS_MAX
 from coord.tools.subtrees.export_format import Writer, Znode
 from coord.tools.subtrees.sequence_counters import mark_sequential
-from coord.tools.subtrees.walk import Walk, batches_to_read, for_each, read_batch, without_missing
+from coord.tools.subtrees.walk import Walk, batches_to_read, for_each, get_acls, read_batch, without_missing
 from coord.wire.paths import parent_of
 from coord.wire.records import CONTAINER_OWNER, TTL_OWNER
 
@@ -76,7 +78,7 @@ class Exporter:
         walk = Walk(self._zk, path, "export")
         while paths := await walk.next_many():
             exported = [znode_path for znode_path in paths if self._is_exported(znode_path, path)]
-            acls = await self._read_acls(exported)
+            acls = await get_acls(self._zk, exported, "export")
             self._omitted.update(znode_path for znode_path in exported if znode_path not in acls)
             sizes = {znode_path: stat.data_length for znode_path, (_, stat) in acls.items()}
             for batch in batches_to_read(sizes, sizes.__getitem__):
@@ -95,9 +97,6 @@ class Exporter:
         chroot = self._zk.chroot
         return not _is_system(chroot + path) or _is_system(chroot + root)
 
-    async def _read_acls(self, paths: Sequence[str]) -> _Acls:
-        return without_missing(paths, await for_each(paths, self._zk.get_acl), "export")
-
     async def _read(self, acls: _Acls, paths: Sequence[str]) -> dict[str, _State]:
         """Read the data of the znodes that still exist, and pair it with `acls` unless those are outdated."""
         states: dict[str, _State] = {}
@@ -112,9 +111,9 @@ class Exporter:
 
     async def _read_state(self, path: str) -> _State:
         """Read the data and the ACL together. In consecutive round trips, they might never match."""
-        reads: list[Callable[[str], Awaitable[tuple[Any, Stat]]]] = [self._zk.get, self._zk.get_acl]
         while True:
-            (data, stat), (acl, acl_stat) = map(_or_raise, await for_each(reads, lambda read: read(path)))
+            reads: list[SingleRequest[Any]] = [self._zk._get(path), self._zk._get_acl(path)]
+            (data, stat), (acl, acl_stat) = map(_or_raise, await send_together(reads))
             if _has_same_acl(stat, acl_stat):
                 return _State(data, acl, stat)
 

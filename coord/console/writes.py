@@ -119,7 +119,9 @@ def set_acl_endpoint(console: Console) -> Endpoint:
                     raise ApiError(
                         409, "locks_out", f"with this ACL, you could no longer {' or '.join(lost)}"
                     )
-            await check_not_recreated(zk, path, czxid)
+            _, stat = await zk.get_acl(path)  # Unlike `exists`, this needs only the ADMIN permission.
+            if czxid not in (None, stat.czxid):
+                raise recreated_error(path)
             if recursive:
                 await set_all_acls(zk, progress, path, acl, top_version=version, confirm=confirm)
             else:

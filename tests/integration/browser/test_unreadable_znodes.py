@@ -46,6 +46,21 @@ def test_an_admin_who_may_not_read_can_change_the_acl(page: Any, address: str, z
     expect(page.locator(".text")).to_have_text("invoices")
 
 
+def test_an_admin_who_may_not_read_changes_no_recreated_znode(
+    page: Any, address: str, zk: Any, root: str
+) -> None:
+    path, acl = f"{root}/secret", [ACL(Perms.ADMIN, ANYONE)]
+    zk.create(path, acl=acl)
+    page.goto(f"{address}#/tree{path}")
+    page.get_by_role("button", name="Change").click()
+    page.get_by_label("read", exact=True).check()
+    zk.delete(path)
+    zk.create(path, acl=acl)
+    page.get_by_role("dialog").get_by_role("button", name="Save").click()
+    expect(page.get_by_role("dialog")).to_contain_text("deleted and recreated")
+    assert zk.get_acl(path)[0] == acl
+
+
 @pytest.mark.parametrize("scheme", ["sasl", "digest"])
 def test_only_a_digest_password_may_be_wrong(page: Any, address: str, scheme: str, zk: Any) -> None:
     page.goto(address)

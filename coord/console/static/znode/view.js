@@ -252,8 +252,7 @@ export class ZnodeView {
     }
 
     editAcl() {
-        // The server can compare the czxid only if the user may read the znode.
-        const stat = this.znode.stat ?? { ...this.znode.acl_stat, czxid: undefined };
+        const stat = this.znode.stat ?? this.znode.acl_stat;
         openAclEditor({ ...this.znode, stat }, this.user, () => this.read());
     }
 

@@ -87,8 +87,9 @@ async def set_all_acls(
 
     with out.progress("setting ACLs", len(descendants) + 1) as advance:
         for paths in batches(descendants, size=len):
-            report(without_missing(paths, await for_each(paths, change.set_descendant), OPERATION))
-            advance(len(paths))
+            results = await for_each(paths, change.set_descendant)
+            advance(sum(isinstance(result, Stat | NoNode | None) for result in results))
+            report(without_missing(paths, results, OPERATION))
             await out.drain()
         with suppress(NoNode):
             report({path: await zk.set_acl(path, acl, version=top_version)})
@@ -109,8 +110,6 @@ class _AclChange:
         self._replaceable = [set(OPEN_ACL), set(top_acl)]
         self._version = version
         self._checked_versions: dict[str, int] = {}
-        self._vanished: set[str] = set()
-        """The znodes that the check has not found. If one exists again, its ACL may be custom."""
         self.kept: set[str] = set()
         """The znodes that keep their custom ACL."""
 
@@ -129,23 +128,24 @@ class _AclChange:
         with out.progress("reading ACLs", len(all_paths)) as advance:
             for paths in batches(all_paths, size=len, count=PATHS_PER_STEP):
                 found = await get_acls(self._zk, paths, OPERATION)
+                # A missing znode may be created again. Its first write then fails, and leads to a check.
+                self._checked_versions.update(dict.fromkeys(paths, WRONG_VERSION))
                 for path, (stored, stat) in found.items():
                     self._checked_versions[path] = stat.aversion
                     if self._is_custom(path, stored):
                         custom[path] = stat
-                self._vanished.update(set(paths).difference(found))
                 advance(len(paths))
         return custom
 
     async def set_descendant(self, path: str) -> Stat | None:
         """Set the ACL, and return the znode's Stat, or None if the znode is skipped."""
-        if path in self.kept or path in self._vanished:
+        if path in self.kept:
             return None
         try:
             return await self._set_if_not_custom(path)
         except NoAuth:  # An interrupted change may have removed the caller's ADMIN permission.
             stored, stat = await self._zk.get_acl(path)
-            if not self.is_new(stored):
+            if set(stored) != set(self._acl):  # A hidden password hash counts as different.
                 raise
             return stat
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from itertools import count
+from itertools import cycle
 
 import pytest
 import trio
@@ -134,9 +134,30 @@ async def test_the_last_write_has_the_version_of_the_top(zk, option):
 async def test_a_descendant_that_cannot_be_changed_leaves_the_top_unchanged(zk):
     await zk.create("/a")
     await zk.create("/a/b", acl=READ_ACL)
+    await zk.create("/a/c")
+    out = Recorder()
     with pytest.raises(coord.NoAuth, match="/a/b"):
-        await set_all_acls(zk, Recorder(), "/a", NEW, force=True)
-    assert await acls_of(zk, "/a") == [list(OPEN_ACL)]
+        await set_all_acls(zk, out, "/a", NEW, force=True)
+    assert await acls_of(zk, "/a", "/a/c") == [list(OPEN_ACL), NEW]
+    assert out.progressed["setting ACLs"] == 1
+
+
+async def test_a_descendant_with_another_password_of_the_user_is_not_taken_as_finished(zk):
+    await zk.create("/a")
+    await zk.create("/a/b", acl=[ACL(Perms.ALL, Id("digest", digest_id("ann", "former"))), *READ_ACL])
+    with pytest.raises(coord.NoAuth, match="/a/b"):
+        await set_all_acls(zk, Recorder(), "/a", [*CREATOR_ACL, *READ_ACL], force=True)
+
+
+@pytest.mark.parametrize(("acl", "expected"), [(OPEN_ACL, NEW), (CUSTOM, CUSTOM)], ids=["open", "custom"])
+async def test_a_znode_that_was_missing_during_the_check_is_checked_later(autojump_clock, acl, expected):
+    async with distant_clients(2, ROUND_TRIP) as (zk, other):
+        await create_all(zk, ["/a", "/a/b"])
+        async with trio.open_nursery() as nursery:  # The check is the fifth round trip.
+            nursery.start_soon(after, 3.5, partial(other.delete, "/a/b"))
+            nursery.start_soon(after, 4.5, partial(other.create, "/a/b", acl=acl))
+            await set_all_acls(zk, Recorder(), "/a", NEW)
+        assert await acls_of(zk, "/a/b") == [expected]
 
 
 async def after(round_trips, action):
@@ -191,7 +212,7 @@ async def test_an_acl_that_changes_at_any_step_is_kept_only_if_it_is_custom(auto
 
 async def test_per_key_locks_do_not_disturb_a_change(server, zk):
     async def take_locks(name):
-        for number in count():
+        for number in cycle(range(25)):  # New keys would prolong every further change.
             async with Lock(program, f"/a/locks/{name}/{number}"):
                 started.set()
 

@@ -55,8 +55,9 @@ class Replacer:
             self._temporary_acls.omit(path)
             new = znode.acl
         sets_acl = not _is_unchanged(old, new)
-        # A write of empty data would keep `watch_config` from applying its default.
-        sets_data = bool(znode.data or stat.data_length) and not is_member_list(self._zk, path)
+        # A needless write of empty data would keep `watch_config` from applying its default.
+        stays_empty = not (znode.data or stat.data_length or sets_acl)
+        sets_data = not stays_empty and not is_member_list(self._zk, path)
         if sets_acl:
             await self._checks.require_admin(path, new)
         if self._dry_run:

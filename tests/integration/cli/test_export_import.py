@@ -567,3 +567,13 @@ async def test_replacing_writes_empty_data_only_over_other_data(file: Path) -> N
         await import_subtree(zk, Recorder(), ImportFile(str(file)), on_conflict="replace")
         assert (await zk.get("/app"))[0] == b""
         assert (await zk.get("/app/config"))[1].version == 0
+
+
+async def test_an_empty_znode_is_erased_before_its_acl_changes(file: Path) -> None:
+    """Its owner may have stored a secret since the import has read its Stat."""
+    async with embedded_server() as server, coord.connect(server.connect_string) as zk:
+        await zk.create("/app")
+        await export_subtree(zk, Recorder(), "/app", file=str(file))
+        await zk.set_acl("/app", [*coord.OPEN_ACL, *coord.READ_ACL])
+        await import_subtree(zk, Recorder(), ImportFile(str(file)), on_conflict="replace")
+        assert (await zk.get("/app"))[1].version == 1

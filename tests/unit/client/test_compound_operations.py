@@ -50,6 +50,20 @@ async def test_a_batch_whose_reply_is_too_large_is_halved(monkeypatch):
         assert Op.GET_DATA not in proxy.requests
 
 
+async def test_the_batches_for_a_coord_server_keep_their_size_during_a_reconnect():
+    async with (
+        embedded_server() as server,
+        open_proxy(server.connect_string) as proxy,
+        coord.connect(proxy.hosts) as zk,
+    ):
+        paths = await fill(zk, 40)
+        proxy.cut()
+        with time_limit("the reads"):
+            await zk.session.state.wait_value(lambda state: state is not coord.SessionState.CONNECTED)
+            assert all(await get_many(zk, paths))
+        assert proxy.requests.count(Op.MULTI_READ) == 1
+
+
 async def test_a_result_that_is_too_large_for_any_batch_is_read_singly(monkeypatch):
     async with embedded_server() as server, coord.connect(server.connect_string) as zk:
         await fill(zk, 30, size=1000)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from coord import ACL, OPEN_ACL, READ_ACL, Id, Perms
+from coord import ACL, Id, Perms
 from coord.wire.records import ANYONE
 from tests.integration.browser.console_thread import expect
 from tests.integration.browser.test_editor import ZNODE, edit
@@ -96,24 +96,13 @@ def test_the_children_and_the_header_follow(page: Any, address: str, zk: Any, ro
     assert zk.exists(root) is None
 
 
-def test_a_change_of_the_children_does_not_load_the_data(page: Any, address: str, zk: Any, root: str) -> None:
-    edit(page, address, root).fill("mine")
-    requests = []
-    page.on("request", lambda request: requests.append(request.url))
-    for number in 1, 2, 3:
-        zk.create(f"{root}/child{number}")
-        expect(page.locator(".summary")).to_contain_text(f"{number} child")
-        expect(page.locator(".children")).to_contain_text(f"child{number}")
-    assert not any(map(ZNODE.search, requests))
-
-
 def test_a_failed_read_leaves_the_editor_open(page: Any, address: str, zk: Any, root: str) -> None:
     text = edit(page, address, root)
     text.fill("mine")
     page.route(ZNODE, lambda route: route.abort())
     try:
         with page.expect_event("requestfailed", lambda request: ZNODE.search(request.url)):
-            zk.set_acl(root, [*OPEN_ACL, *READ_ACL])
+            zk.create(f"{root}/added")
         expect(page.locator(".znode")).not_to_have_attribute("aria-busy", "true")
     finally:
         page.unroute(ZNODE)

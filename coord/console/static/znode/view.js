@@ -134,17 +134,8 @@ export class ZnodeView {
             this.earlyChanges.znode = { path, stat };
             return;
         }
-        const shown = this.znode.stat;
-        if (!stat || stat.mzxid !== shown?.mzxid || stat.aversion !== shown.aversion) this.read();
-        else if (stat.pzxid !== shown.pzxid) this.onChildrenChange(stat);
-    }
-
-    /** The data need not be read again, unless a read may have overtaken this event, or may still replace it. */
-    onChildrenChange(stat) {
-        const shown = this.znode.stat;
-        if (stat.cversion < shown.cversion || this.container.hasAttribute("aria-busy")) return this.read();
-        this.znode = { ...this.znode, stat };
-        this.draw(shown);
+        const { mzxid, aversion, pzxid } = this.znode.stat ?? {};
+        if (!stat || stat.mzxid !== mzxid || stat.aversion !== aversion || stat.pzxid !== pzxid) this.read();
     }
 
     onAclChange({ path, version }) {

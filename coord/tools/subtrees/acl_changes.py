@@ -14,7 +14,7 @@ from coord import ACL, OPEN_ACL, READ_ACL, BadArguments, BadVersion, Client, Id,
 from coord.tools.command_io import Output
 from coord.tools.formats import printable
 from coord.tools.results import Note, StatResult
-from coord.tools.server_queries import CONFIG_PATH
+from coord.tools.server_queries import is_member_list
 from coord.tools.subtrees.access_checks import WRONG_VERSION, AccessChecks
 from coord.tools.subtrees.acl_rules import is_stored_form
 from coord.tools.subtrees.commands import find_all
@@ -117,8 +117,7 @@ class _AclChange:
         return is_stored_form(stored, self._acl, self._identities)
 
     def _is_custom(self, path: str, stored: Sequence[ACL]) -> bool:
-        server_path = (self._zk.chroot + path).removesuffix("/")
-        if server_path == CONFIG_PATH and set(stored) == set(READ_ACL):  # as in a new ensemble
+        if is_member_list(self._zk, path) and set(stored) == set(READ_ACL):  # as in a new ensemble
             return False
         return set(stored) not in self._replaceable and not self.is_new(stored)
 

@@ -118,7 +118,7 @@ class Exporter:
                 return _State(data, acl, stat)
 
     def _records(self, paths: Sequence[str], states: Mapping[str, _State]) -> list[Znode]:
-        """Return the records for `paths`, which list parents first, and note the omitted znodes."""
+        """Return the records for `paths`, in which parents come first, and remember the omitted znodes."""
         records: list[Znode] = []
         for path in paths:
             if path not in states or parent_of(path) in self._omitted:

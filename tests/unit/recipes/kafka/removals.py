@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from coord.recipes.kafka.records import removals_path
 from recipes import BrokerRegistry
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, until_there, until_view
 
@@ -13,8 +14,8 @@ SUBSCRIPTION = "/admin/replica_removals/1"
 
 
 @asynccontextmanager
-async def cleaning(zk, stored=(), *, hangs=False):
-    """Run broker 1 with `run_cleanup`, and yield the list of the removals that it gets."""
+async def cleaning(zk, stored=(), *, hangs=False, broker_id=1):
+    """Run a broker with `run_cleanup`, and yield the list of the removals that it gets."""
     removals = []
 
     async def discard(removal):
@@ -25,9 +26,9 @@ async def cleaning(zk, stored=(), *, hangs=False):
     async def list_stored():
         return stored
 
-    async with broker(zk, 1) as me, trio.open_nursery() as nursery:
+    async with broker(zk, broker_id) as me, trio.open_nursery() as nursery:
         nursery.start_soon(BrokerRegistry(zk).run_cleanup, me, discard, list_stored)
-        await until_there(zk, SUBSCRIPTION)
+        await until_there(zk, removals_path(broker_id))
         yield removals
         nursery.cancel_scope.cancel()
 

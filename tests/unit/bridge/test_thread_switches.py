@@ -1,13 +1,14 @@
-"""A thread waits for the trio thread only to acquire a lock and to release it."""
+"""A thread waits for the trio thread only to acquire and release a lock, and never to read a setting."""
 
 from __future__ import annotations
 
+import asyncio
 import time
 
 import pytest
 import trio
 
-from coord import ClientClosed, blocking, recipes
+from coord import ClientClosed, aio, blocking, recipes
 from coord.bridge.portal import Portal, as_default
 from coord.bridge.thread_grants import FRESH_GRANT_SECONDS
 from tests.support.waiting import wait_until
@@ -86,3 +87,26 @@ def test_entering_an_older_grant_gives_the_trio_thread_a_turn(zk, posted):
     posted.clear()
     with grant:
         assert len(posted) == 1
+
+
+def test_a_thread_reads_a_setting_without_a_switch(zk, posted):
+    zk.create("/setting", b"1")
+    with blocking.watch_config(zk, "/setting") as config:
+        zk.set("/setting", b"2")
+        config.wait_value(lambda value: value == 2)
+        posted.clear()
+        assert (config.stat.version, config.value) == (1, 2)
+        assert posted == []
+
+
+def test_asyncio_reads_a_setting_without_a_switch(world, posted):
+    async def main():
+        async with aio.connect(world.hosts) as zk, aio.watch_config(zk, "/setting", default=1) as config:
+            await zk.create("/setting", b"2")
+            await config.wait_value(lambda value: value == 2)
+            assert posted, "the client should use the portal whose switches are recorded"
+            posted.clear()
+            assert (config.stat.version, config.value) == (0, 2)
+            assert posted == []
+
+    asyncio.run(main())

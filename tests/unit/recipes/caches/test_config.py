@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import logging
+import sys
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -310,3 +311,26 @@ async def test_a_deletion_is_not_logged_as_invalid_data(zk: Client, caplog: pyte
         assert config.value == 1
     assert "/config/app was deleted; keeping the last valid value" in caplog.text
     assert "parsed" not in caplog.text
+
+
+async def test_a_new_stat_is_never_visible_before_its_value(zk):
+    """Another thread can read `stat` and then `value` between any two lines of the update."""
+    seen = set()
+
+    def read_both(frame, event, argument):
+        if frame.f_globals is not vars(sys.modules[type(config).__module__]):
+            return None
+        seen.add((config.stat.version, config.value))
+        return read_both
+
+    await zk.create("/c", b"0")
+    async with watch_config(zk, "/c") as config:
+        previous = sys.gettrace()
+        sys.settrace(read_both)
+        try:
+            await zk.set("/c", b"1")
+            await config.wait_value(lambda value: value == 1)
+        finally:
+            sys.settrace(previous)
+    assert {(0, 0), (1, 1)} <= seen
+    assert (1, 0) not in seen

@@ -10,14 +10,13 @@ import trio
 from coord.recipes.kafka.broker_side.cleanup import REPORT_SECONDS
 from recipes import TopicPartition, Topics
 from tests.support.traffic import metered
-from tests.support.waiting import until
+from tests.support.waiting import time_limit, until
 from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, end_session, until_view
 from tests.unit.recipes.kafka.removals import SUBSCRIPTION, cleaning, create_orders, move
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 STRAY = (None, TopicPartition("stray", 0))
-STRAY_WARNING = "known to be removed (1): stray-0"
 
 
 @pytest.fixture
@@ -32,6 +31,11 @@ async def create_topics(topics, count):
             nursery.start_soon(topics.create, f"topic-{number}", {0: [1, 2, 3]})
     records = await topics.records()
     return [(record.topic_id, TopicPartition(topic, 0)) for topic, (record, _) in records.items()]
+
+
+async def until_stray_is_reported(caplog):
+    with time_limit("the stray replica is reported before the timer", REPORT_SECONDS / 10):
+        await until(lambda: "known to be removed (1): stray-0" in caplog.text)
 
 
 async def test_deleting_one_of_300_topics_takes_at_most_30_kb(zk, hosts):
@@ -60,7 +64,7 @@ async def test_a_stray_replica_is_reported_at_a_start_with_a_pending_removal(zk,
             await create_orders(topics)
         await move(topics, [2])
         async with cleaning(zk, [STRAY]) as removals:
-            await until(lambda: STRAY_WARNING in caplog.text)
+            await until_stray_is_reported(caplog)
             assert len(removals) == 1
 
 
@@ -70,7 +74,7 @@ async def test_a_stray_replica_is_reported_in_a_new_session(zk, hosts, caplog):
         await trio.sleep(1)
         stored.append(STRAY)
         await end_session(hosts, zk)
-        await until(lambda: STRAY_WARNING in caplog.text)
+        await until_stray_is_reported(caplog)
 
 
 async def test_a_removal_does_not_postpone_the_report(zk, caplog):

@@ -33,6 +33,7 @@ RECIPE_OBJECT_MODULES: Final = {
     "Term": "coord.recipes.kafka.controller_term",
     "PartitionGrant": "coord.recipes.kafka.partition_grant",
     "FollowerTracker": "coord.recipes.kafka.follower_tracker",
+    "TopicRouter": "coord.recipes.kafka.router",
     "Item": "coord.recipes.queues.item",
     "Membership": "coord.recipes.party.party",
     "Registration": "coord.recipes.kafka.brokers",

@@ -36,6 +36,7 @@ NAMES_BY_MODULE: Final = {
     "coord.recipes.kafka.recovery_plans": "RecoveryPlan",
     "coord.recipes.kafka.removals": "ReplicaRemoval",
     "coord.recipes.kafka.reports": "ClusterReport PartitionReport",
+    "coord.recipes.kafka.router": "TopicRouter",
     "coord.recipes.kafka.topics": "Topics",
     "coord.recipes.kafka.views": "Broker BrokerView TopicsView",
     "coord.recipes.lease": "Held Lease MultiLease",

@@ -9,6 +9,8 @@ from __future__ import annotations
 import logging
 from contextlib import contextmanager
 
+import pytest
+
 from coord import CREATOR_ACL, OPEN_ACL, NoAuth, SessionState
 from coord.testing.scene import SESSION_SECONDS, STEP_SECONDS
 from recipes import GrantLost, WrongCluster
@@ -194,6 +196,9 @@ def a_reader_raises_or_reports_that_it_is_stale(scene):
             assert scene.adapter.is_stale(reader.entries[0].handle)
         elif scene.adapter.is_channel:
             _assert_raises(scene, reader, NoAuth)
+        elif scene.adapter is readers.RoutedLeaders:
+            with pytest.raises(NoAuth):
+                _shown_number(scene, reader)
         else:
             _assert_the_block_fails(scene, reader, log)
         scene.stop(writer)

@@ -4,7 +4,17 @@
 both files then share one namespace, so their names must differ.
 """
 
-from coord.recipes.kafka.records import TopicRecord, encode_topic, topic_path
+from coord.recipes.kafka.records import (
+    BrokerInfo,
+    PartitionState,
+    TopicRecord,
+    broker_path,
+    encode_broker,
+    encode_state,
+    encode_topic,
+    state_path,
+    topic_path,
+)
 from tests.conformance.base_adapters import Adapter
 
 
@@ -217,6 +227,27 @@ class TopicsViews(Reader):
     @staticmethod
     def number_in(view):
         return view.topics["orders"].replicas[0][0] if view.topics else None
+
+
+class RoutedLeaders(TopicsViews):
+    """The number is the ID of the leader."""
+
+    is_channel = False
+
+    def watch(self):
+        return self.make().router("orders")
+
+    async def store(self):
+        await super().store()
+        state = PartitionState(self.number, 0, 0, (self.number,))
+        await self.write(self.path + state_path("orders", 0), encode_state(state))
+        registration = encode_broker(BrokerInfo(self.number), timestamp_ms=0)
+        await self.write(self.path + broker_path(self.number), registration)
+
+    @staticmethod
+    def number_in(router):
+        leader = router.leader(("orders", 0))
+        return leader and leader.id
 
 
 READERS = [

@@ -18,7 +18,7 @@ NOT_RECIPES = {
         NotEnoughReplicas RateLimited RECIPE_ERRORS SemaphoreMismatch WrongCluster""",
     "objects that a recipe returns, which are checked with that recipe": """CacheEvents CachedTree Grant Item
         LiveConfig Membership PartitionGrant PartyChanges Registration Run ServiceChanges ServiceMember
-        BarrierMember FollowerTracker Reservation Term""",
+        BarrierMember FollowerTracker Reservation Term TopicRouter""",
     "values that need no client": """Added Broker BrokerInfo BrokerView Contender Held JobStatus Listener
         Member Participant PendingItem QueueStatus
         PartitionState PartyView Removed RunRecord ServiceInstance TopicPartition TopicRecord

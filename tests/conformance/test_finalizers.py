@@ -102,6 +102,7 @@ BLOCKS = {
     ],
     "BrokerRegistry.watch": [lambda api, zk, path: api.BrokerRegistry(zk, path).watch()],
     "Topics.watch": [lambda api, zk, path: api.Topics(zk, path).watch()],
+    "Topics.router": [lambda api, zk, path: api.Topics(zk, path).router("orders")],
     "Controller.standby": [lambda api, zk, path: api.Controller(zk, path).standby()],
     "EphemeralNode.keep": [lambda api, zk, path: api.EphemeralNode(zk, path).keep()],
     "ContenderQueue.acquire": [lambda api, zk, path: api.ContenderQueue(zk, path).acquire()],

@@ -233,7 +233,8 @@ OTHER_CALLS = {
         BrokerRegistry.cluster_id BrokerRegistry.retire BrokerRegistry.set_cluster_id
         BarrierMember.verify Controller.standby PartitionGrant.change_isr PartitionGrant.verify
         Topics.view WriteLock.contenders WriteLock.locked WriteLock.request_release
-        BrokerRegistry.watch Topics.watch CacheEvents.aclose PartyChanges.aclose ServiceChanges.aclose""",
+        BrokerRegistry.watch Topics.router Topics.watch CacheEvents.aclose PartyChanges.aclose
+        ServiceChanges.aclose""",
     "It has no timeout. It waits for a former owner of its name for a limited time.": """
         BrokerRegistry.register Discovery.register EphemeralNode.keep Party.join""",
     "It runs until it is cancelled or stopped, so a timeout limits its running time.": """

@@ -10,12 +10,12 @@ import pytest
 
 import coord
 from coord import Client
-from coord.recipes.kafka.records import state_path
-from recipes import Cache, TopicPartition, Topics, TopicsView
+from coord.recipes.kafka.records import encode_state, state_path, topic_path
+from recipes import Cache, PartitionState, TopicPartition, Topics, TopicsView
 from tests.support.proxy import open_proxy
 from tests.support.servers import Implementation, ServerProcess
-from tests.support.waiting import time_limit
-from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, end_session, until_led
+from tests.support.waiting import time_limit, until
+from tests.unit.recipes.kafka.kafka_cluster import ORDERS, broker, controlled, end_session, info, until_led
 
 pytestmark = pytest.mark.java
 
@@ -60,6 +60,40 @@ async def test_other_watches_of_the_client_hide_no_change(hosts: str, zk: Client
                 await until_shown(views, TopicPartition("second", 0), 1)
                 await zk.delete("/brokers/ids/1")  # the broker registers again at once
                 await until_shown(views, ORDERS, 2)
+
+
+async def test_a_router_follows_an_election_after_its_client_has_waited_for_the_topic(
+    hosts: str, zk: Client
+) -> None:
+    async with (
+        coord.connect(hosts, timeout=30) as client,
+        Topics(client).router("orders") as router,
+        controlled(zk) as topics,
+        broker(zk, 2),
+    ):
+        async with broker(zk, 1):
+            await topics.create("orders", {0: [1, 2]})
+            await Topics(client).wait_for_leaders("orders")
+            await until(lambda: router.leader(ORDERS) == info(1))
+        await until(lambda: router.leader(ORDERS) == info(2))
+        await topics.delete("orders")
+        await until(lambda: router.leader(ORDERS) is None)
+
+
+async def test_a_router_gets_events_although_its_client_watches_the_topic(hosts: str, zk: Client) -> None:
+    """The router must not depend on its timed rereads, which can be a minute apart."""
+    async with broker(zk, 1), broker(zk, 2), coord.connect(hosts, timeout=30) as client:
+        await Topics(zk).create("orders", {0: [1, 2]})
+        await zk.create(state_path(*ORDERS), encode_state(PartitionState(1, 0, 0, (1, 2))), make_parents=True)
+        async with (
+            Topics(client).router("orders") as router,
+            client.watch_data(topic_path("orders")) as records,
+        ):
+            await anext(records)
+            await zk.set(state_path(*ORDERS), encode_state(PartitionState(2, 1, 0, (2,))))
+            for _ in range(10):  # each round trip lets the router make one of its own
+                await client.sync()
+            assert router.leader(ORDERS) == info(2)
 
 
 async def test_a_watch_of_the_topics_names_keeps_working(hosts: str, zk: Client) -> None:

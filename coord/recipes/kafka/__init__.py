@@ -6,6 +6,7 @@ Start with `brokers`, and then read `controller` and `topics`. Each has a packag
 A module that defines an exported class stays in this directory, because pickles name it:
 
 - A broker gets a `partition_grant` and a `follower_tracker`. It watches `views` and `topic_views`.
+- A producer has a `router`.
 - The controller has a `controller_term`.
 - An operator gets `reports`, `move_plans` and `recovery_plans`.
 

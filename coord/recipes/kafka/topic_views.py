@@ -17,7 +17,6 @@ from coord.recipes.kafka.cluster_id import ClusterIdentity
 from coord.recipes.kafka.damage import read_znodes
 from coord.recipes.kafka.records import (
     CONTROLLER_ERRORS,
-    NO_LEADER,
     PartitionState,
     TopicPartition,
     TopicRecord,
@@ -40,9 +39,7 @@ async def read_view_and_states(
     zk: Client, chroot: str, only: Iterable[str] | None
 ) -> tuple[TopicsView, Mapping[TopicPartition, StoredState]]:
     """Like `read_view`, but also return the stored states, which have the departures."""
-    cache = TopicCache(zk, chroot)
-    if only is not None:
-        cache.load_only(only)
+    cache = TopicCache(zk, chroot, only=None if only is None else frozenset(only))
     builder = _ViewBuilder(cache)
     await builder.update()
     return builder.view(await _read_errors(zk, chroot)), cache.states
@@ -92,7 +89,7 @@ class _ViewBuilder:
         """Refresh the cache, and return whether anything differs."""
         cache = self._cache
         changed = await cache.refresh(consistent=True)
-        differs = _update_sorted(self._states, changed, self._state_of)
+        differs = _update_sorted(self._states, changed, cache.valid_state)
         suspects = [key for key in changed if key not in self._states or key in self._damaged_states]
         differs |= _update_sorted(self._damaged_states, suspects, self._damage_of)
         differs |= _update_sorted(self._records, cache.changed_topics, self._record_of)
@@ -113,13 +110,6 @@ class _ViewBuilder:
     def _record_of(self, topic: str) -> TopicRecord | None:
         stored = self._cache.topics.get(topic)
         return None if stored is None else stored.record
-
-    def _state_of(self, key: TopicPartition) -> PartitionState | None:
-        stored = self._cache.states.get(key)
-        if stored is None or (state := stored.state) is None:
-            return None
-        is_valid = state.leader == NO_LEADER or state.leader in (self._cache.replicas(key) or ())
-        return state if is_valid else None
 
     def _damage_of(self, key: TopicPartition) -> str | None:
         stored = self._cache.states.get(key)

@@ -518,6 +518,10 @@ async def brokers(c: Any, zk: Any) -> None:
                 if not view.leaderless:
                     break
         assert [str(which) for which in view.led_by(1)] == ["orders-0", "orders-1"]
+        async with topics.router("orders") as router:
+            assert isinstance(router, c.TopicRouter)
+            assert router.leader(c.TopicPartition("orders", 1)).id == 1
+            assert router.leader(c.TopicPartition("orders", 2)) is None
 
         async def lead(partition: Any, grant: Any) -> None:
             assert isinstance(grant, c.PartitionGrant)

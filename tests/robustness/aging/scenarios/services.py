@@ -53,6 +53,8 @@ async def start_broker(site, zk, broker_id):
     site.start_soon(registry.run_cleanup, registration, discard, stored_replicas)
     site.follow(registry.watch())
     site.follow(recipes.Topics(zk, "/kafka").watch())
+    await site.keep(recipes.Topics(zk, "/kafka").router())
+    await site.keep(recipes.Topics(zk, "/kafka").router("orders"))
 
 
 @scenario(warm_up=FEW_WARM_UP_CYCLES)

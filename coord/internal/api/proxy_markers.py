@@ -60,7 +60,8 @@ In `coord.blocking`, the method also accepts the arguments of `threading.Lock.ac
 thread_safe: Final = Flag("_thread_safe")
 """Marks a synchronous method, or the getter of a property, that any thread may call.
 
-The bridge runs it in the caller's thread, so that an event loop does not wait for a busy trio thread.
+The bridge runs it in the caller's thread, so that an event loop does not wait for a busy trio thread. It
+passes the arguments unchanged, so they must be plain values.
 """
 
 can_be_lost: Final = Flag("_can_be_lost")

@@ -1,8 +1,10 @@
-"""A thread waits for the trio thread only to acquire and release a lock, and never to read a setting."""
+"""A thread waits for the trio thread only to acquire and release a lock, and never for a value in memory."""
 
 from __future__ import annotations
 
 import asyncio
+import cProfile
+import pstats
 import time
 
 import pytest
@@ -110,3 +112,12 @@ def test_asyncio_reads_a_setting_without_a_switch(world, posted):
             assert posted == []
 
     asyncio.run(main())
+
+
+def test_a_thread_finds_a_leader_without_a_switch_and_with_little_work(zk, posted):
+    with blocking.Topics(zk).router("orders") as router:
+        posted.clear()
+        with cProfile.Profile() as profile:
+            assert router.leader(recipes.TopicPartition("orders", 0)) is None
+        assert posted == []
+    assert "unwrap_arguments" not in pstats.Stats(profile).get_stats_profile().func_profiles

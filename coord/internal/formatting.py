@@ -28,11 +28,6 @@ def utc_time(milliseconds: int) -> str:
     return datetime.fromtimestamp(milliseconds / 1000, UTC).isoformat(timespec="milliseconds")
 
 
-def format_time(milliseconds: int) -> str:
-    """Format a point in time in the local time zone: ``2026-01-31 14:05:09``."""
-    return local_datetime(milliseconds).strftime("%Y-%m-%d %H:%M:%S")
-
-
 def format_age(milliseconds: int) -> str:
     """Format an age with at most two units: ``7s``, ``3m05s``, ``2h30m``, ``4d01h``. A negative age, which
     clock skew can cause, counts as 0."""

@@ -21,7 +21,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple
 
 from coord import Stat
-from coord.internal.formatting import format_age, format_time
+from coord.internal.formatting import format_age, local_time
 from coord.recipes.base.contender_names import (
     CURATOR,
     KAZOO,
@@ -162,7 +162,7 @@ class ContenderStatus:
         """Return the contender's line of text. `verbs` has the verbs for a holder and for a waiter. With
         `labels_time`, the line says that its time is that of the request, not of the acquisition."""
         stat = self.stat
-        time = f"{format_time(stat.ctime)}  {format_age(now_ms - stat.ctime):>7}"
+        time = f"{local_time(stat.ctime)}  {format_age(now_ms - stat.ctime):>7}"
         if labels_time:
             time = f"requested {time} ago"
         owner = f"  owner {printable(self.owner)}" if self.owner not in ("", self.label) else ""
@@ -240,7 +240,7 @@ class LockStatus:
         )
 
     def text(self) -> str:
-        head = [f"-- {format_time(self.now_ms)}"] if self.live else []
+        head = [f"-- {local_time(self.now_ms)}"] if self.live else []
         if self.participants:
             head.append(f"double barrier {self.path}: {len(self.participants)} arrived")
             head += [_participant_line(participant, self.now_ms) for participant in self.participants]

@@ -110,7 +110,8 @@ async def test_a_lock_and_its_waiters() -> None:
         assert seen(out) == [("holds", "exclusive", "ann"), ("waits", "exclusive", "b·[2Job\\xff")]
         first, second = str(out.lines[-1]).splitlines()
         assert re.match(
-            r"holds   exclusive  \d{4}-\d\d-\d\d \d\d:\d\d:\d\d +\d+s  session 0x\w+  ann  owner \S+:\d+\Z",
+            r"holds   exclusive  \d{4}-\d\d-\d\d \d\d:\d\d:\d\d[-+]\d\d:\d\d +\d+s  "
+            r"session 0x\w+  ann  owner \S+:\d+\Z",
             first,
         )
         assert f"session 0x{bob.session.id:x}" in second

@@ -27,7 +27,7 @@ def test_a_terminal_shows_the_label(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     print_status(monkeypatch, is_terminal=True, as_json=False)
-    line = r"holds   exclusive  requested [-\d]+ [:\d]+ +4m04s ago  session 0x1f  ann"
+    line = r"holds   exclusive  requested [-\d]+ [:\d]+[-+]\d\d:\d\d +4m04s ago  session 0x1f  ann"
     assert len(re.findall(line, capfd.readouterr().out)) == 2
 
 

@@ -25,7 +25,6 @@ from coord.client.retry import Retry, idempotent
 from coord.recipes import CURATOR, Kind
 from coord.recipes.base.contender_names import parse_contender
 from coord.recipes.base.grant import REVOKE
-from coord.recipes.semaphore.demand import Demand
 from coord.recipes.semaphore.layout import is_named_like_permit
 from coord.tools.command_io import Output
 from coord.tools.lock_search import read_lock_status, why_not_a_lock
@@ -128,7 +127,7 @@ async def find_holders(zk: Client, path: str, session_id: int | None = None) -> 
     """Return the current holders, or only those of one session. Raises `CannotUnlock` if there are none, or
     if their znodes must not be changed."""
     await zk.sync(path)  # a server that lags could show a former holder
-    status = await read_lock_status(zk, path)
+    status = await read_lock_status(zk, path, with_waiter_owners=False)
     if status.has_item_locks or (status.queue_command and not status.holders):
         command = status.queue_command or "coord queue"
         raise CannotUnlock(
@@ -142,9 +141,7 @@ async def find_holders(zk: Client, path: str, session_id: int | None = None) -> 
             raise CannotUnlock(f"expected a lock, but {other_use.sentence}")
         raise CannotUnlock(f"nobody holds {path}; `coord locks /` lists the locks that are held")
     await _check_is_lock(zk, status)
-    holders = [
-        holder for holder in _certain_holders(status) if session_id in (None, holder.stat.ephemeral_owner)
-    ]
+    holders = [holder for holder in status.holders if session_id in (None, holder.session_id)]
     if session_id is not None and not holders:
         raise CannotUnlock(
             f"session {in_hex(session_id)} does not hold {path}; `coord locks` shows the current holder"
@@ -171,23 +168,6 @@ async def delete_holder(zk: Client, holder: ContenderStatus) -> bool:
                     await zk.delete(holder.path)
                     return True
             return retry.maybe_applied
-
-
-def _certain_holders(status: LockStatus) -> list[ContenderStatus]:
-    """Return the holders, except for a permit whose owner may still be waiting. Curator's semaphore creates
-    the permit of the first waiter before it waits for the number of permits to drop."""
-    holders = status.holders
-    newest = holders[-1]
-    first_waiter = next((contender for contender in status.contenders if not contender.holds), None)
-    is_curator_permit = newest.kind == Kind.PERMIT.value and newest.name.startswith(CURATOR.head)
-    if not is_curator_permit or len(holders) == 1 or first_waiter is None:
-        return holders
-    if Demand.published_in(first_waiter.name) is not None:  # it is coord's, so another call has passed it
-        return holders
-    is_same_session = newest.stat.ephemeral_owner == first_waiter.stat.ephemeral_owner
-    if is_same_session and newest.stat.czxid > first_waiter.stat.czxid:
-        return holders[:-1]
-    return holders
 
 
 async def _check_is_lock(zk: Client, status: LockStatus) -> None:

@@ -22,10 +22,12 @@ from typing import Any, Final, NamedTuple
 
 from coord import Stat
 from coord.internal.formatting import format_age, local_time
+from coord.limits import SEQUENCE_MAX
 from coord.recipes.base.contender_names import (
     CURATOR,
     KAZOO,
     ContenderName,
+    Kind,
     at_front,
     in_order,
     parse_contenders,
@@ -102,10 +104,18 @@ def lock_paths(path: str, names: Collection[str]) -> LockPaths:
 
 
 def ordered_queue(names: Iterable[str]) -> list[tuple[ContenderName, bool]]:
-    """Return the contenders in queue order, each with a flag that is true if no other contender blocks it."""
+    """Return the contenders in queue order, each with a flag that is true if no other contender blocks it.
+
+    A reader with the number of a writer belongs to that writer, and holds with it. The highest number is an
+    exception, because Apache ZooKeeper repeats it.
+    """
     contenders = parse_contenders(names)
-    front = {contender.name for contender in at_front(contenders)}
-    return [(contender, contender.name in front) for contender in in_order(contenders)]
+    writers = {each.sequence for each in contenders if each.kind is Kind.WRITE} - {SEQUENCE_MAX}
+    nested = {each for each in contenders if each.kind is Kind.READ and each.sequence in writers}
+    front = set(at_front(each for each in contenders if each not in nested))
+    front_numbers = {each.sequence for each in front}
+    front |= {reader for reader in nested if reader.sequence in front_numbers}
+    return [(contender, contender in front) for contender in in_order(contenders)]
 
 
 @dataclass(frozen=True)
@@ -116,11 +126,19 @@ class ContenderStatus:
     data: bytes
     stat: Stat
     owner: str = ""
-    """The client that owns the znode: HOST:PID, a network address, or "" if the server does not know."""
+    """The client that owns the znode: HOST:PID, a network address, or "" if it is not known."""
 
     @property
     def name(self) -> str:
         return self.path.rpartition("/")[2]
+
+    @property
+    def session_id(self) -> int:
+        return self.stat.ephemeral_owner
+
+    @property
+    def czxid(self) -> int:
+        return self.stat.czxid
 
     @property
     def own_data(self) -> bytes:

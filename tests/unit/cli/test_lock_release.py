@@ -298,9 +298,10 @@ async def test_a_kazoo_semaphore_need_not_store_its_limit(clients: Clients) -> N
 async def test_the_permit_of_a_waiting_curator_client_is_kept(clients: Clients) -> None:
     await clients.contend("/x", lambda zk: Semaphore(zk, "/x", 1, layout=CURATOR).acquire())
     java = await clients.connect()
-    for prefix in (f"/x/locks/{DASHED}-lock-", f"/x/leases/{DASHED}-lease-"):
-        await java.create(prefix, ephemeral=True, sequential=True, make_parents=True)
+    waiter = await java.create(f"/x/locks/{DASHED}-lock-", ephemeral=True, sequential=True, make_parents=True)
+    await java.create(f"/x/leases/{DASHED}-lease-", ephemeral=True, sequential=True)
     await force_unlock(clients.zk, Recorder(), "/x")
+    await java.delete(waiter)  # as Curator does when the limit allows its permit
     assert await clients.holders("/x") == [java.session.id]
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from coord import Stat
 from coord.internal.formatting import format_age
 from coord.tools.lock_status import ContenderStatus, lock_paths, ordered_queue
@@ -33,6 +35,20 @@ def test_readers_hold_together() -> None:
     assert holders(f"_c_{DASHES}-__WRIT__0000000001", f"_c_{DASHES}-__READ__0000000002") == [
         f"_c_{DASHES}-__WRIT__0000000001"
     ]
+
+
+@pytest.mark.parametrize("guid", ["0" * 8, "f" * 8])
+def test_a_reader_with_the_number_of_a_writer_holds_with_it(guid: str) -> None:
+    writer = f"_c_{DASHES}-__WRIT__0000000001"
+    own_reader = f"_c_{guid}{DASHES[8:]}-__READ__0000000001"
+    other_reader = f"_c_{DASHES}-__READ__0000000002"
+    assert set(holders(other_reader, own_reader, writer)) == {writer, own_reader}
+    assert holders(other_reader, own_reader) == [own_reader, other_reader]
+
+
+def test_the_highest_number_is_shared_by_chance() -> None:
+    writer = f"_c_{DASHES}-__WRIT__2147483647"
+    assert holders(writer, f"_c_ffffffff{DASHES[8:]}-__READ__2147483647") == [writer]
 
 
 def test_semaphores_keep_permits_apart_from_the_queue() -> None:

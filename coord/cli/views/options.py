@@ -116,9 +116,9 @@ def leader(path: str, watch: bool) -> Job:
 def brokers(chroot: str) -> Job:
     """List Kafka brokers and the partitions they lead.
 
-    Also names the partitions that are under-replicated, below their leader's min_in_sync, moving or without a
-    leader; `coord topics describe` has the details. The exit code is 1 if there is no controller, or if a
-    partition has no leader. On a terminal, an unregistered broker that has replicas is listed as down.
+    Also names the partitions that are under-replicated, below their leader's min_in_sync, moving or offline;
+    `coord topics describe` has the details. The exit code is 1 if there is no controller, or if a partition
+    is offline. On a terminal, an unregistered broker that has replicas is listed as dead.
     """
     return with_client(list_brokers, chroot)
 

@@ -22,11 +22,12 @@ from coord.tools.recipe_search import (
 )
 from coord.tools.scheduled_jobs import CELERY, has_jobs_within
 from coord.tools.status.barriers import CYCLIC_BARRIERS, DOUBLE_BARRIERS
-from coord.tools.status.groups import CLUSTER_LINES, CLUSTER_NAMES, PARTIES, SERVICES
+from coord.tools.status.clusters import CLUSTER_LINES, CLUSTER_NAMES
+from coord.tools.status.groups import PARTIES, SERVICES
 from coord.tools.status.jobs import JOB, JOB_LINES, SINGLE_JOB_LINES
 from coord.tools.status.locks import LEASES, LOCK, LOCK_LINES, RATE_LIMITERS
 from coord.tools.status.queues import CURATOR_QUEUES, KAZOO_QUEUES, LOCK_PATHS
-from coord.tools.status.report import StatusLine, StatusReport, command_line
+from coord.tools.status.report import RANKED_STATES, StatusLine, StatusReport, command_line
 from coord.wire.paths import join, parent_of
 
 _COMMON_FINDERS: Final = (
@@ -64,7 +65,7 @@ def _with_waiters(job: StatusLine, lock: StatusLine | None) -> StatusLine:
         return job
     return replace(
         job,
-        state=job.state if job.needs_attention else lock.state,
+        state=job.state if job.state in RANKED_STATES else lock.state,
         summary=f"{job.summary}; {waiting} waiting for its lock",
         details={**job.details, "waiting": waiting},
     )

@@ -1,30 +1,20 @@
-"""The status of parties, services and broker clusters."""
+"""The status of parties and services."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
 from typing import Final
 
 from coord import Stat
-from coord.internal.formatting import format_age
-from coord.recipes import KAZOO, KAZOO_SHALLOW, BrokerRegistry
-from coord.recipes.kafka.admin.inspection import Inspector
-from coord.recipes.kafka.records import BROKERS, CONTROLLER, TOPICS
+from coord.recipes import KAZOO, KAZOO_SHALLOW
 from coord.recipes.partitioner import PARTY
 from coord.recipes.party.discovery import BadInstance, ServiceInstance, decode_instance
 from coord.recipes.party.layout import could_be_member, member_of
-from coord.tools.brokers import read_controller_epoch
 from coord.tools.formats import counted
-from coord.tools.lock_search import read_ephemeral_children
 from coord.tools.recipe_search import Finder, ZnodeReader
-from coord.tools.status.report import StatusLine, command_line, first_of
+from coord.tools.status.report import StatusLine
 from coord.wire.paths import join, parent_of
-
-CLUSTER: Final = "broker cluster"
-PARTITIONS_SHOWN: Final = 5
 
 
 def _party_candidate(path: str, names: Sequence[str]) -> str | None:
@@ -82,72 +72,3 @@ async def _read_service(reader: ZnodeReader, path: str) -> list[StatusLine]:
 
 
 SERVICES: Final = Finder(_read_service, by_data=_service_candidate)
-
-
-# -- broker clusters ------------------------------------------------------------------------------------
-
-
-def _cluster_candidate(path: str, names: Sequence[str]) -> str | None:
-    parent, _, name = BROKERS.rpartition("/")
-    if path.endswith(parent) and name in names:
-        return parent_of(path)
-    return parent_of(path) if path.endswith(CONTROLLER) and not names else None
-
-
-@dataclass(frozen=True)
-class Cluster:
-    path: str
-
-
-async def _recognize_cluster(reader: ZnodeReader, path: str) -> list[Cluster]:
-    """Look for a valid record, without reading the state of any partition."""
-    zk = reader.zk
-    chroot = path.rstrip("/")
-    if await zk.exists(chroot + BROKERS) is None:
-        return []
-    brokers = await BrokerRegistry(zk, chroot).brokers()
-    has_record = (
-        any(broker.info for broker in brokers.values())
-        or await Inspector(zk, chroot).records(None)
-        or await read_controller_epoch(zk, chroot) is not None
-    )
-    return [Cluster(path)] if has_record else []
-
-
-CLUSTERS: Final = Finder(_recognize_cluster, _cluster_candidate, records=(TOPICS.lstrip("/"),))
-
-
-async def _read_cluster(reader: ZnodeReader, path: str) -> list[StatusLine]:
-    if not await CLUSTERS.read(reader, path):
-        return []
-    zk = reader.zk
-    chroot = path.rstrip("/")
-    brokers = await BrokerRegistry(zk, chroot).brokers()
-    report = await Inspector(zk, chroot).report(None)
-    controllers = await read_ephemeral_children(zk, path, [CONTROLLER.lstrip("/")], "controller")
-    controller = controllers[0] if controllers and report.controller is not None else None
-    facts = ["no controller", counted(len(brokers), "broker")]
-    if controller is not None:
-        age = format_age(round(time.time() * 1000) - controller.stat.ctime)
-        process = replace(controller, data=b"").description
-        facts[0] = f"controlled by broker {report.controller} at {process} for {age}"
-    if offline := report.offline:
-        listed = first_of(list(map(str, offline)), PARTITIONS_SHOWN)
-        facts.append(f"{counted(len(offline), 'partition')} without a leader: {listed}")
-    details = {
-        "controller": controller and {"broker": report.controller, **controller.json()},
-        "brokers": len(brokers),
-        "offline": [list(partition) for partition in offline],
-    }
-    state = "failed" if controller is None or offline else "in use"
-    command = command_line("brokers", "--chroot", chroot) if chroot else command_line("brokers")
-    return [StatusLine(state, CLUSTER, path, "; ".join(facts), details, command)]
-
-
-async def _name_cluster(reader: ZnodeReader, path: str) -> list[StatusLine]:
-    return [StatusLine("in use", CLUSTER, path, "") for _ in await CLUSTERS.read(reader, path)]
-
-
-CLUSTER_LINES: Final = Finder(_read_cluster, CLUSTERS.by_names, records=CLUSTERS.records)
-CLUSTER_NAMES: Final = Finder(_name_cluster, CLUSTERS.by_names)
-"""Its lines have only the kind and the path, so that it reads no partition."""

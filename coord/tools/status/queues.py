@@ -21,6 +21,7 @@ from coord.recipes.queues.layout import (
     queue_layout,
 )
 from coord.recipes.queues.status import children_of, read_status
+from coord.tools.formats import counted
 from coord.tools.lock_status import curator_queue_command
 from coord.tools.recipe_search import SAMPLE_SIZE, Finder, ZnodeReader
 from coord.tools.status.report import StatusLine, command_line
@@ -54,7 +55,7 @@ async def _read_kazoo_queue(reader: ZnodeReader, path: str) -> list[StatusLine]:
     if not has_items and not await _was_drained(reader, path, names):
         return []
     counts = f"{status.waiting} waiting, {status.held} held, {status.delayed} delayed"
-    counts += f", {status.aside} set aside"
+    counts += f", {counted(status.aside, 'dead letter')}"
     return [_queue_line(path, status, counts, command_line("queue", path))]
 
 
@@ -133,7 +134,7 @@ async def _read_lock_path(reader: ZnodeReader, path: str) -> list[StatusLine]:
     dead = sum(map(is_dead_letter, aside))
     if not held and not dead:
         return []
-    summary = f"{held} held, {dead} set aside"
+    summary = f"{held} held, {counted(dead, 'dead letter')}"
     command = curator_queue_command(lock_path=path)
     state = "failed" if dead else "in use"
     return [StatusLine(state, "queue locks", path, summary, {"held": held, "dead": dead}, command)]

@@ -10,7 +10,9 @@ from typing import Any, Final
 from coord.tools.formats import printable
 from coord.tools.lock_status import ContenderStatus
 
-STATES_THAT_NEED_ATTENTION: Final = ("failed", "abandoned", "not served", "paused", "waiting")
+TROUBLE: Final = ("failed", "abandoned", "not served")
+"""A healthy system has no line with one of these states."""
+RANKED_STATES: Final = (*TROUBLE, "paused", "waiting")
 """These come first, in this order. The other states are "held", "running", "in use" and "idle"."""
 
 DESCRIPTION_CHARACTERS: Final = 120
@@ -33,13 +35,13 @@ class StatusLine:
     """Whether the parent of `path` belongs to the recipe, too, as that of a timetable's job does."""
 
     @property
-    def needs_attention(self) -> bool:
-        return self.state in STATES_THAT_NEED_ATTENTION
+    def is_trouble(self) -> bool:
+        return self.state in TROUBLE
 
     @property
     def order(self) -> tuple[int, str]:
-        states = STATES_THAT_NEED_ATTENTION
-        return states.index(self.state) if self.needs_attention else len(states), self.path
+        rank = RANKED_STATES.index(self.state) if self.state in RANKED_STATES else len(RANKED_STATES)
+        return rank, self.path
 
     def json(self) -> dict[str, Any]:
         return {

@@ -92,7 +92,7 @@ def test_the_report_shows_every_kind_of_item_and_changes_nothing(subject: Subjec
     assert others == [None, None]
     (letter,) = report["dead_letters"]
     assert letter["data"] == "dead"
-    assert "1 waiting, 1 held, 1 delayed, 1 dead; the oldest item is " in lines[0]
+    assert "1 waiting, 1 held, 1 delayed, 1 dead letter; the oldest item is " in lines[0]
     assert lines[2].startswith(f"  {held}  tries 1  held for ")
     assert lines[2].endswith(f"  session {session}  owner {OWNER}  held")
     assert lines[-1].startswith(f"  {letter['name']}  dead for ")
@@ -149,7 +149,7 @@ def test_only_an_item_without_a_holder_is_removed(subject: Subject, ok: Coord, r
         ok(f"{subject.line} --remove {waiting}")
         ok(f"{subject.line} --remove {delayed}")
         assert "has no waiting item" in refused(f"{subject.line} --remove {waiting}")[1]
-    assert ok(subject.line).endswith(": 0 waiting, 0 held, 0 delayed, 0 dead\n")
+    assert ok(subject.line).endswith(": 0 waiting, 0 held, 0 delayed, 0 dead letters\n")
 
 
 def test_a_refused_release_leaves_the_lock_unchanged(subject: Subject, refused: Refused) -> None:

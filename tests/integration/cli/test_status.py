@@ -135,8 +135,8 @@ async def test_many_readers_are_counted(zk, tasks):
     for number in range(5):
         await tasks.start(hold, ReadWriteLock(zk, "/rw", f"r{number}" + "x" * 500).read.acquire)
     line = await only_line(zk)
-    assert re.fullmatch(r"held by r0.*, r1.*, r2.* and 2 more for up to \w+", line.summary)
-    assert len(line.summary) < 500
+    assert re.fullmatch(r"held by r0.* and 4 more for up to \w+", line.summary)
+    assert len(line.summary) < 200
     assert len(line.details["holders"]) == 5
 
 
@@ -241,7 +241,7 @@ async def test_a_cyclic_barrier_names_the_member_that_is_missing(zk, tasks):
                     await member.wait()
 
     await tasks.start(work, "ann")
-    line = await line_with(zk, r"1 of 3 arrived for the next group: ann \(.*\); waiting for 2 more to join")
+    line = await line_with(zk, r"waiting for 2 more to join; 1 of 3 has arrived for the next group: ann .*")
     assert (line.state, line.kind) == ("waiting", "cyclic barrier")
     await assert_is_named(zk, "/b", "cyclic barrier", "/b")
     await assert_is_named(zk, "/b/cyclic-barrier/members", "cyclic barrier", "/b")
@@ -251,20 +251,38 @@ async def test_a_cyclic_barrier_names_the_member_that_is_missing(zk, tasks):
         assert (await line_with(zk, "3 of 3 are inside, and none waits: .*")).state == "running"
         for name in steps.keys() - {last}:
             steps[name].release()
-        line = await line_with(zk, rf"2 of 3 arrived: [^;]*; waiting for {last} \([^)]*\)")
+        line = await line_with(zk, rf"waiting for {last} \([^)]*\); 2 of 3 have arrived")
         assert [member["data"] for member in line.details["waiting_for"]] == [last]
         steps[last].release()
     await line_with(zk, "3 of 3 are inside.*")
     cid.cancel()
-    assert (await line_with(zk, "(?!.*not left yet)the last group broke: .*cid.*")).state == "failed"
+    assert (await line_with(zk, "(?!.*not left yet)the last group broke: .* 'cid'.*")).state == "failed"
     await tasks.start(work, "ann")
-    assert (await line_with(zk, "1 of 3 arrived for the next group: .*")).state == "waiting"
+    assert (await line_with(zk, ".*; 1 of 3 has arrived for the next group: .*")).state == "waiting"
+
+
+async def test_the_line_of_a_large_cyclic_barrier_is_short_and_cheap(zk, hosts, tasks):
+    async def work(step):
+        async with CyclicBarrier(zk, "/b", 40) as member:
+            await step.wait()
+            await member.wait()
+
+    steps = [trio.Event() for _ in range(40)]
+    for step in steps:
+        tasks.start_soon(work, step)
+    line = await line_with(zk, r"40 of 40 are inside, and none waits: member \d+ .* and 37 more")
+    assert (await requests_of(hosts, show_status, "/")).count("owner_names") <= 3
+    for step in steps[2:]:
+        step.set()
+    line = await line_with(zk, r"waiting for member \d+ [^;]*, member \d+ [^;]*; 38 of 40 have arrived")
+    assert len(line.summary) < 200
+    assert [member["data"] for member in line.details["waiting_for"]] == ["", ""]
 
 
 async def test_a_cyclic_barrier_whose_group_has_finished_is_idle(zk):
     async with CyclicBarrier(zk, "/b", 1):
         pass
-    assert (await line_with(zk, "0 of 1 arrived")).state == "idle"
+    assert (await line_with(zk, "0 of 1 have arrived")).state == "idle"
 
 
 @pytest.mark.parametrize("layout", [KAZOO, CURATOR])
@@ -276,13 +294,13 @@ async def test_a_double_barrier_names_the_members_that_have_not_finished(zk, tas
             await finished[name].wait()
 
     tasks.start_soon(work, "ann")
-    assert (await line_with(zk, "1 arrived, and waiting for more: ann at .*")).state == "waiting"
+    assert (await line_with(zk, "waiting for more members; 1 arrived: ann at .*")).state == "waiting"
     with pytest.raises(CannotUnlock, match="double barrier"):
         await force_unlock(zk, Recorder(), "/d")
     tasks.start_soon(work, "bob")
     assert (await line_with(zk, "2 inside: ann at .*, bob at .*")).state == "running"
     finished["ann"].set()
-    line = await line_with(zk, "1 still inside, and those that have finished are waiting for bob at .*")
+    line = await line_with(zk, "waiting for bob at .*; 1 still inside, and the others have finished")
     assert (line.state, [member["name"] for member in line.details["waiting_for"]]) == ("waiting", ["bob"])
 
 
@@ -299,14 +317,14 @@ async def set_aside(queue):
 async def test_a_queue_counts_its_items(zk, tasks):
     queue = Queue(zk, "/q", tries=1)
     await queue.put("later", delay=3600)
-    assert (await line_with(zk, "0 waiting, 0 held, 1 delayed, 0 set aside")).state == "in use"
+    assert (await line_with(zk, "0 waiting, 0 held, 1 delayed, 0 dead letters")).state == "in use"
     await set_aside(queue)
     await queue.put_all(["a", "b", "c"])
     await tasks.start(hold, queue.take)
-    line = await line_with(zk, r"2 waiting, 1 held, 1 delayed, 1 set aside; the oldest item is \w+ old")
+    line = await line_with(zk, r"2 waiting, 1 held, 1 delayed, 1 dead letter; the oldest item is \w+ old")
     assert (line.state, line.kind, line.path, line.command) == ("failed", "queue", "/q", "coord queue /q")
     await queue.put_back_all()
-    assert (await line_with(zk, "3 waiting, 1 held, 1 delayed, 0 set aside; .*")).state == "waiting"
+    assert (await line_with(zk, "3 waiting, 1 held, 1 delayed, 0 dead letters; .*")).state == "waiting"
     assert await overview(zk, "/q") == await overview(zk, "/q/entries") == await overview(zk)
 
 
@@ -314,7 +332,7 @@ async def test_a_drained_queue_is_idle(zk):
     await Queue(zk, "/q").put("item")
     async with Queue(zk, "/q").take():
         pass
-    assert (await line_with(zk, "0 waiting, 0 held, 0 delayed, 0 set aside")).state == "idle"
+    assert (await line_with(zk, "0 waiting, 0 held, 0 delayed, 0 dead letters")).state == "idle"
     assert await overview(zk, "/q") == [("idle", "queue", "/q")]
 
 
@@ -326,7 +344,11 @@ async def test_a_queue_in_the_layout_of_curator_has_a_second_line_for_its_locks(
     await queue.put_all(["a", "b"])
     await tasks.start(hold, queue.take)
     lock_path, items = (await report(zk)).lines
-    assert (lock_path.state, lock_path.path, lock_path.summary) == ("failed", "/held", "1 held, 1 set aside")
+    assert (lock_path.state, lock_path.path, lock_path.summary) == (
+        "failed",
+        "/held",
+        "1 held, 1 dead letter",
+    )
     assert items.summary.startswith("2 waiting or held, 1 delayed; ")
 
 
@@ -363,9 +385,9 @@ async def test_each_state_of_a_job_has_its_rank(zk):
 async def test_the_waiters_of_a_turn_are_counted_in_the_line_of_their_job(zk, tasks):
     once = Once(zk, "/prod/migrate", data="web3")
     await tasks.start(hold, partial(once.turn, "v1"))
-    assert (await line_with(zk, "Once  running on web3[^;]*")).state == "running"
+    assert (await line_with(zk, "Once; running on web3[^;]*")).state == "running"
     tasks.start_soon(want, partial(once.turn, "v1"))
-    assert (await line_with(zk, "Once  running on web3.*; 1 waiting for its lock")).state == "waiting"
+    assert (await line_with(zk, "Once; running on web3.*; 1 waiting for its lock")).state == "waiting"
 
 
 @pytest.mark.parametrize("turn", ["v1", None])
@@ -429,7 +451,7 @@ async def test_a_cluster_names_its_controller_and_the_partitions_without_a_leade
         assert in_hex(zk.session.id) in line.summary
         assert other_server or f":{os.getpid()} " in line.summary
         await assert_is_named(zk, "/controller", "broker cluster", "/")
-    line = await line_with(zk, "no controller; 0 brokers; 1 partition without a leader: orders.0")
+    line = await line_with(zk, "no controller; 2 dead brokers: 1, 2; 1 partition offline; .*; 0 brokers")
     assert line.state == "failed"
     out = Recorder()
     await list_brokers(zk, out)

@@ -194,7 +194,7 @@ async def test_brokers_and_leaderless_partitions() -> None:
             await nursery.start(hold, partial(BrokerRegistry(client, "/kafka").register, info))
         await Topics(zk, "/kafka").create("orders", {0: [1, 2], 1: [2, 1]})
         assert await list_brokers(zk, out, "/kafka") == 1
-        assert str(out.lines[-1]).endswith("without a leader: orders-0, orders-1")
+        assert str(out.lines[-1]).endswith("offline: orders-0, orders-1")
         nursery.start_soon(BrokerRegistry(one, "/kafka").run_controller, 1, Controller(one, "/kafka").run)
 
         async def well() -> bool:

@@ -88,8 +88,8 @@ async def test_an_unregistered_broker_is_down_in_the_console_and_on_a_terminal(p
     assert (await page.get("api/cluster")).json()["dead_brokers"] == [{"broker": 7, "replicas": 1}]
     results = []
     await list_brokers(zk, results.append)
-    assert "down" not in results[-1].text()
-    assert "7  down: it is not registered, and holds 1 replica" in results[-1].for_terminal().text()
+    assert "dead" not in results[-1].text()
+    assert "7  dead: it is not registered, and holds 1 replica" in results[-1].for_terminal().text()
 
 
 async def test_an_invalid_chroot_or_scheme_is_refused(page):

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC
 from math import inf
 from typing import Final
 
@@ -35,6 +35,7 @@ from coord.cli.output import print_error
 from coord.client.compound_operations import owner_names
 from coord.client.protocol.requests import check_path
 from coord.client.retry import Retry
+from coord.internal.formatting import local_time
 from coord.internal.system.supervision import SIGNALLED, CommandExit
 from coord.internal.system.supervisors import TERMINATION_SIGNALS
 from coord.internal.tasks import background_task
@@ -203,13 +204,9 @@ def _why_not_run(state: JobState, due: int, owner: str) -> str:
         worker = state.run.worker
         if owner not in ("", worker):
             worker += f" ({owner})"
-        return f"running on {worker} since {_time(state.run.began_ms / 1000)}"
+        return f"running on {worker} since {local_time(state.run.began_ms)}"
     last = state.last
     if last is None or last.due_s < due:
-        return f"no run is scheduled for {_time(due)}"
+        return f"no run is scheduled for {local_time(due * 1000)}"
     failure = f", and failed: {last.error}" if last.error else ""
-    return f"ran on {last.worker} at {_time(last.began_ms / 1000)}{failure}"
-
-
-def _time(seconds: float) -> str:
-    return datetime.fromtimestamp(seconds, UTC).astimezone().strftime("%H:%M:%S")
+    return f"ran on {last.worker} at {local_time(last.began_ms)}{failure}"

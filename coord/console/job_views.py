@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from coord import Client, NoNode
@@ -17,13 +18,15 @@ from coord.tools.recipe_search import RecipeSearch, ZnodeReader
 from coord.tools.scheduled_jobs import (
     JOBS,
     StoredJob,
+    has_jobs_within,
     jobs_below,
 )
 
 
 async def find_timetables(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:
     """Emit ``{"path": …}`` for each parent of scheduled jobs."""
-    search = RecipeSearch(zk, get_str(query, "below", "/"), [JOBS])
+    root = get_str(query, "below", "/")
+    search = RecipeSearch(zk, root, [JOBS.restricted(partial(has_jobs_within, root))])
 
     def lines_of(jobs: list[StoredJob]) -> list[dict[str, Any]]:
         parents = [*(job.parent for job in jobs), *search.damaged]  # The view fails rather than omit a job.
@@ -45,7 +48,13 @@ async def read_timetable(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]
 def _row(line: JobLine) -> dict[str, Any]:
     """Return the job's JSON with the `words` of its line, so that the page says what ``coord jobs`` says."""
     run = line.job.status.run
-    words = {"schedule": line.schedule, "next": line.next_run, "run": line.current_run, "last": line.last_run}
+    words = {
+        "schedule": line.schedule,
+        "next": line.next_run,
+        "run": line.current_run,
+        "requested": line.requested_run,
+        "last": line.last_run,
+    }
     return {
         **line.json(),
         "words": words,
@@ -55,13 +64,19 @@ def _row(line: JobLine) -> dict[str, Any]:
 
 
 async def read_runs(zk: Client, query: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the runs of one job, in the words of ``coord jobs PATH``."""
+    """Return the runs of one job, in the words of ``coord jobs PATH``. `runs` is null for a znode that is
+    not a job, below which the page then searches."""
     path = get_str(query, "path")
     reader = ZnodeReader(zk)
     lines = await runs_at(reader, path)
     if lines is None and not reader.hidden:
-        raise NoNode("there is no job at this path", path=path, operation="jobs")
-    runs = [{"time": line.scheduled_time, "description": line.description} for line in lines or ()]
+        if await zk.exists(path) is None:
+            raise NoNode("there is no job at this path", path=path, operation="jobs")
+        return {"runs": None}
+    runs = [
+        {"time": line.scheduled_time, "time_kind": line.run.time_kind, "description": line.description}
+        for line in lines or ()
+    ]
     return {"runs": runs, **paths_json("hidden", reader.hidden)}
 
 

@@ -42,7 +42,7 @@ from coord.wire.paths import join, parent_of
 NO_JOBS = 1
 """The exit code if there is no job."""
 LATE_MS = 60_000
-"""A job that is overdue by more than this is reported as not served by any worker."""
+"""A job is "not served" if a scheduled or requested run could have started this long ago."""
 JOB_COMMANDS = ("start", "pause", "resume", "skip", "remove")
 """The methods of `Timetable` that `control_job` may call."""
 
@@ -157,7 +157,7 @@ class JobLine:
         status = self.job.status
         if self._outcome == ABANDONED:
             return "abandoned"
-        if self._is_overdue and self._outcome != RUNNING:
+        if self._is_unserved(self._due_ms) or self._is_unserved(self._requested_ms):
             return "not served"
         if status.paused_by:
             return "paused"
@@ -168,24 +168,29 @@ class JobLine:
 
     @property
     def summary(self) -> str:
-        """The line of text without the job's name."""
+        """The job's description in ``coord status``."""
+        return one_line("; ".join(self._columns))
+
+    @property
+    def _columns(self) -> list[str]:
         is_timetable = self.job.kind == TIMETABLE
         parts = [
             self.schedule if is_timetable else f"{self.job.kind} {self.schedule}".rstrip(),
             _as_text(self.next_run),
             _as_text(self.current_run),
+            _as_text(self.requested_run),
         ]
         if self.job.last is not None:
             parts.append(f"last: {_as_text(self.last_run)}")
         elif not is_timetable and self.job.current is None:
             parts.append("no runs yet")
-        return one_line("  ".join(filter(None, parts)))
+        return list(filter(None, parts))
 
     def text(self) -> str:
         name = self.job.status.name
         is_in_path = self.job.path.endswith(f"/{name}") and "/" not in name
         title = self.prefix + name if is_in_path else f"{name} ({self.job.path})"
-        return f"{one_line(title)}  {self.summary}"
+        return one_line("  ".join([title, *self._columns]))
 
     @property
     def schedule(self) -> str:
@@ -200,23 +205,36 @@ class JobLine:
             return (f"paused by {paused_by}",)
         if self._due_ms is None:
             return ("next: unknown",)
-        if not self._is_overdue:
-            return ("next:", self._due_ms)
-        if self._outcome == RUNNING:
+        if self._is_unserved(self._due_ms):
+            return ("not served since", self._due_ms)
+        if self._outcome == RUNNING and self._due_ms < self.now_ms - LATE_MS:
             return ("next: after the current run",)
-        return ("not served since", self._due_ms)
+        return ("next:", self._due_ms)
+
+    @property
+    def requested_run(self) -> Phrase:
+        request = self.job.request
+        if request is None:
+            return ()
+        if self._is_unserved(request.at_ms):
+            return (f"run requested by {request.by}, not served since", request.at_ms)
+        return (f"run requested by {request.by} at", request.at_ms)
 
     @property
     def current_run(self) -> Phrase:
         current = self.job.current
-        return () if current is None else (_describe_run(current),)
+        if current is None:
+            return ()
+        return _describe_failure(current) if self._outcome == WAITING else (_describe_run(current),)
 
     @property
     def last_run(self) -> Phrase:
-        """The last run that has ended. It has its time if the line cannot show that of the next run."""
+        """The last run that has ended. It has a time if it failed, or if no next run is stored."""
         last = self.job.last
         if last is None:
             return ()
+        if last.record.outcome == FAILED:
+            return _describe_failure(last)
         time = () if self.job.kind == TIMETABLE else RunLine(last).scheduled_time
         return (*time, _describe_run(last))
 
@@ -231,8 +249,15 @@ class JobLine:
         return None if due is None else round(due.timestamp() * 1000)
 
     @property
-    def _is_overdue(self) -> bool:
-        return self._due_ms is not None and self._due_ms < self.now_ms - LATE_MS
+    def _requested_ms(self) -> int | None:
+        return None if self.job.request is None else self.job.request.at_ms
+
+    def _is_unserved(self, due_ms: int | None) -> bool:
+        """Whether a run that is due at `due_ms` is late. It cannot start until the previous run has ended."""
+        if due_ms is None or self._outcome == RUNNING:
+            return False
+        possible_ms = max([due_ms, *(run.record.ended_ms for run in self.job.runs)])
+        return possible_ms < self.now_ms - LATE_MS
 
     def json(self) -> dict[str, Any]:
         job = self.job.status
@@ -246,6 +271,7 @@ class JobLine:
             "kind": self.job.kind,
             "path": self.job.path,
             "state": self.state,
+            "requested": self.job.request and self.job.request._asdict(),
         }
 
 
@@ -287,28 +313,42 @@ def _readable_schedule(schedule: str) -> str:
 def _describe_run(stored: StoredRun) -> str:
     """Return a description such as ``done by host7:4711 in 0.8 s, try 2``."""
     run = stored.record
-    named = [f"{name.removesuffix('_id')} {text}" for name, text in stored.labels.items()]
     if run.last_due_s:  # a range of skipped times
         through = f" through {local_time(run.last_due_s * 1000)}" if run.last_due_s > run.due_s else ""
-        return ", ".join([f"skipped{through}", *named, run.error])
-    is_skipped_by_operator = run.outcome == SKIPPED and run.error.startswith("skipped by ")
-    if is_skipped_by_operator:
-        parts = [run.error, run.worker and f"had begun on {run.worker}", *named]
-    else:
-        parts = [_describe_outcome(run), *named]
+        return _joined(f"skipped{through}", *_remarks(stored), run.error)
+    if run.outcome == SKIPPED and run.error.startswith("skipped by "):
+        return _joined(run.error, run.worker and f"had begun on {run.worker}", *_remarks(stored))
+    return _joined(run.outcome + _worker_and_duration(run), *_remarks(stored), run.error)
+
+
+def _describe_failure(stored: StoredRun) -> Phrase:
+    """Describe a failed attempt with the time of its end or, if that is unknown, its scheduled time."""
+    run = stored.record
+    retry = "waiting for a retry" if run.outcome == WAITING else ""
+    remarks = [retry, *_remarks(stored), run.error]
+    if run.ended_ms:
+        return ("failed at", run.ended_ms, _joined(_worker_and_duration(run).lstrip(), *remarks))
+    return ("the run scheduled for", run.due_s * 1000, _joined(FAILED + _worker_and_duration(run), *remarks))
+
+
+def _remarks(stored: StoredRun) -> list[str]:
+    run = stored.record
+    remarks = [f"{name.removesuffix('_id')} {text}" for name, text in stored.labels.items()]
     if run.attempt > 1:
-        parts.append(f"try {run.attempt}")
+        remarks.append(f"try {run.attempt}")
     if run.by:
-        parts.append(f"started by {run.by}")
+        remarks.append(f"started by {run.by}")
     if run.outcome == ABANDONED:
-        parts.append("its lock is gone")
-    if not is_skipped_by_operator:
-        parts.append(run.error)
+        remarks.append("its lock is gone")
+    return remarks
+
+
+def _joined(*parts: str) -> str:
     return ", ".join(filter(None, parts))
 
 
-def _describe_outcome(run: RunRecord) -> str:
+def _worker_and_duration(run: RunRecord) -> str:
     preposition = "on" if run.outcome == RUNNING else "by"
     worker = f" {preposition} {run.worker}" if run.worker else ""
     duration = "" if run.seconds is None else f" in {run.seconds:.1f} s"
-    return run.outcome + worker + duration
+    return worker + duration

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
+from coord.blocking import Once
 from coord.recipes.timetables.layout import Command, JobState
 from tests.integration.browser.console_thread import NARROW, WIDE, expect
 from tests.support.stored_jobs import RUNNING_RUN, job_state
@@ -53,6 +55,56 @@ def test_a_row_says_what_the_command_says(page: Any, address: str, jobs: Jobs) -
     expect(jobs.row("report")).to_contain_text("paused by ann")
 
 
+@pytest.mark.parametrize("paused", [None, Command("ann", 0)])
+def test_a_row_shows_a_requested_run(page: Any, address: str, jobs: Jobs, paused: Command | None) -> None:
+    jobs.store("report", paused=paused)
+    page.goto(f"{address}#/jobs")
+    row = jobs.row("report")
+    row.get_by_role("button", name="Start now").click()
+    expect(row).to_contain_text("run requested by")
+    expect(row).not_to_have_class("row-warn")
+    jobs.store("report", paused=paused, asked=Command("bob", 0))
+    expect(row).to_contain_text("run requested by bob, not served since")
+    expect(row).to_have_class("row-warn")
+
+
+def test_a_failed_job_shows_when_it_failed(page: Any, address: str, jobs: Jobs) -> None:
+    jobs.store("report", last=RUNNING_RUN._replace(outcome="failed", ended_ms=1_750_000_000_000))
+    page.goto(f"{address}#/jobs")
+    expect(jobs.row("report")).to_contain_text(re.compile("failed at .*2025.* by host7"))
+    page.goto(f"{address}#/status{jobs.root}")
+    expect(page.locator(".status-summary")).to_contain_text(re.compile("1m; next: .*; last: failed at 2025-"))
+
+
+def test_the_path_of_a_group_shows_its_jobs(page: Any, address: str, jobs: Jobs) -> None:
+    jobs.store("shop/eu/report")
+    jobs.store("mail/digest")
+    for group in ("shop", "shop/eu"):
+        page.goto(f"{address}#/jobs{jobs.root}/{group}")
+        expect(page.get_by_role("heading", level=1)).to_have_text(f"Jobs below {jobs.root}/{group}")
+        expect(page.get_by_role("status").filter(has_text="1 group of jobs")).to_be_visible()
+        expect(jobs.row("report")).to_be_visible()
+    jobs.row("report").get_by_role("link").click()
+    expect(page.locator(".job-runs")).to_contain_text("No run has been recorded")
+    page.get_by_role("link", name="All jobs").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Jobs")
+    expect(jobs.row("digest")).to_be_visible()
+    page.goto(f"{address}#/jobs{jobs.root}/nosuch")
+    expect(page.get_by_role("alert").filter(has_text="no job at this path")).to_be_visible()
+
+
+def test_the_runs_of_once_have_no_scheduled_time(page: Any, address: str, jobs: Jobs, zk: Any) -> None:
+    once = Once(zk, f"{jobs.root}/report")
+    with once.turn("monday"):
+        pass
+    page.goto(f"{address}#/jobs{jobs.root}/report")
+    heading = page.locator(".job-runs th").first
+    expect(heading).to_have_text("Completion time")
+    with once.turn("tuesday"):
+        page.reload()
+        expect(heading).to_have_text("Request or completion time")
+
+
 def test_a_row_leads_to_the_runs(page: Any, address: str, jobs: Jobs, zk: Any, root: str) -> None:
     failed = RUNNING_RUN._replace(outcome="failed", error="<b>disk full</b>")
     done = RUNNING_RUN._replace(number=1, outcome="done")
@@ -63,6 +115,7 @@ def test_a_row_leads_to_the_runs(page: Any, address: str, jobs: Jobs, zk: Any, r
     jobs.row("report").get_by_role("link").click()
     rows = page.locator(".job-runs tbody tr")
     expect(rows).to_contain_text(["done by host7", "failed by host7, <b>disk full</b>"])
+    expect(page.locator(".job-runs th")).to_have_text(["Scheduled time", "Outcome"])
     page.get_by_role("link", name="All jobs").click()
     expect(jobs.row("report")).to_be_visible()
     expect(rows).to_have_count(0)

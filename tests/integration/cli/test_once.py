@@ -31,6 +31,7 @@ from tests.support.waiting import WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.slow
 
+TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d[+-]\d\d:\d\d"
 JOB = "/jobs/report"
 YEARLY = ["--cron", "0 0 1 1 *", "--zone", "UTC"]
 """a due time that stays the same while a test runs"""
@@ -71,7 +72,7 @@ def test_many_machines_run_it_once_however_short_it_is(own: ThreadedServer, coun
     (number,) = [number for number, (_, out, _) in enumerate(results) if out]
     for _, out, err in results:
         if not out:
-            assert re.fullmatch(rf"coord: {JOB}: ran on host{number} at \d\d:\d\d:\d\d\n", err)
+            assert re.fullmatch(rf"coord: {JOB}: ran on host{number} at {TIME}\n", err)
     assert ended(begin(own, "--quiet", "--", "echo", "made")) == (0, "", "")
 
 
@@ -216,7 +217,7 @@ def test_jobs_lists_jobs_and_runs(own: ThreadedServer, run_jobs: Callable[..., l
     ended(begin(own, "--data", "host1", "--", "false"))
     (line,) = run_jobs(own, "/jobs")
     assert line.startswith("report  cron 0 0 1 1 * UTC  next: ")
-    assert re.search(r"  last: failed by host1 in \d+\.\d s, exit status 1$", line)
+    assert re.search(rf"  last: failed at {TIME} by host1 in \d+\.\d s, exit status 1$", line)
     (run,) = run_jobs(own, JOB)
     assert run.endswith(", exit status 1")
     (text,) = run_jobs(own, "--json", "/jobs")

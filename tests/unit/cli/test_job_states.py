@@ -1,4 +1,4 @@
-"""`coord jobs` tells a running job from an abandoned one, and a skip applies to the run that was shown."""
+"""`coord jobs` shows the state of a job and its cause, and a skip applies to the run that was shown."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ import pytest
 import trio
 
 import coord
-from coord.recipes.job_records.run_history import History, Record, worker_name
-from coord.recipes.timetables.layout import Command
+from coord.internal.formatting import local_time
+from coord.recipes.job_records.run_history import History, Record, now_ms, worker_name
+from coord.recipes.timetables.layout import Command, JobState
 from coord.tools import job_listing
 from recipes import Once, Run, Timetable
 from tests.support.stored_jobs import RUNNING_RUN, job_state
@@ -23,7 +24,9 @@ STATE = f"{JOB}/timetable"
 CLAIM = f"{STATE}/running"
 PRIVATE = [coord.ACL(coord.Perms.READ, coord.Id("digest", "ann:x"))]
 PAUSED = Command("ann", 0)
-FAILED_RUN = RUNNING_RUN._replace(outcome="failed")
+FAILED_RUN = RUNNING_RUN._replace(outcome="failed", ended_ms=75_000)
+FAILURE = f"failed at {local_time(75_000)} by host7 in 15.0 s"
+REQUEST = Command("bob", 90_000)
 
 
 async def put_job(zk: coord.Client, *, is_claimed: bool = False, **fields: Any) -> None:
@@ -49,8 +52,16 @@ async def outcomes(zk: coord.Client, path: str = JOB) -> list[str]:
         ("abandoned", "not served since", {"run": RUNNING_RUN, "is_overdue": True}),
         ("not served", "not served since", {"last": FAILED_RUN, "is_overdue": True}),
         ("paused", "paused by ann  running on", {"run": RUNNING_RUN, "is_claimed": True, "paused": PAUSED}),
-        ("failed", "last: failed by host7", {"last": FAILED_RUN}),
-        ("failed", "waiting by host7", {"run": RUNNING_RUN._replace(outcome="waiting")}),
+        ("not served", f"run requested by bob, not served since {local_time(90_000)}", {"asked": REQUEST}),
+        ("not served", "paused by ann  run requested by bob", {"asked": REQUEST, "paused": PAUSED}),
+        ("running", "run requested by bob at", {"run": RUNNING_RUN, "is_claimed": True, "asked": REQUEST}),
+        ("failed", f"last: {FAILURE}", {"last": FAILED_RUN}),
+        ("failed", f"{FAILURE}, waiting for a retry", {"run": FAILED_RUN._replace(outcome="waiting")}),
+        (
+            "failed",
+            f"last: the run scheduled for {local_time(60_000)} failed by host7",
+            {"last": FAILED_RUN._replace(ended_ms=0)},
+        ),
         ("running", "running on host7", {"run": RUNNING_RUN, "is_claimed": True, "last": FAILED_RUN}),
         ("running", "after the current run", {"run": RUNNING_RUN, "is_claimed": True, "is_overdue": True}),
         ("idle", "next: ", {}),
@@ -61,7 +72,34 @@ async def test_the_state_of_a_job(zk: coord.Client, state: str, words: str, fiel
     (line,) = await listed(zk, "/jobs")
     assert words in line.text()
     assert line.state == line.json()["state"] == state
-    assert line.text() == f"report  {line.summary}"
+    assert line.text().split("  ") == ["report", *line.summary.split("; ")]
+
+
+@pytest.mark.parametrize(("age_ms", "state"), [(30_000, "idle"), (90_000, "not served")])
+@pytest.mark.parametrize("delayed", [{"asked": REQUEST}, {"is_overdue": True}])
+async def test_workers_have_a_minute_after_a_long_run(
+    zk: coord.Client, delayed: dict[str, Any], age_ms: int, state: str
+) -> None:
+    await put_job(zk, last=RUNNING_RUN._replace(outcome="done", ended_ms=now_ms() - age_ms), **delayed)
+    assert await states(zk) == [state]
+
+
+@pytest.mark.parametrize(("paused", "state"), [(None, "idle"), (PAUSED, "paused")])
+async def test_a_requested_run_is_shown(zk: coord.Client, paused: Command | None, state: str) -> None:
+    await put_job(zk, paused=paused)
+    (line,) = await listed(zk, "/jobs")
+    assert line.json()["requested"] is None
+    await Timetable(zk, "/jobs", identifier="bob").start("report")
+    at_ms = JobState.decode((await zk.get(STATE))[0], STATE).asked.at_ms
+    (line,) = await listed(zk, "/jobs")
+    assert line.text().endswith(f"  run requested by bob at {local_time(at_ms)}")
+    assert (line.state, line.json()["requested"]) == (state, {"by": "bob", "at_ms": at_ms})
+
+
+async def test_a_request_that_coord_once_ignores_is_not_shown(zk: coord.Client) -> None:
+    await put_job(zk, last=RUNNING_RUN._replace(outcome="done"), once_run=0, asked=REQUEST)
+    assert await states(zk) == ["idle"]
+    assert "requested" not in (await text(zk, "/jobs"))[0]
 
 
 async def test_an_abandoned_run_is_among_the_runs(zk: coord.Client) -> None:

@@ -86,7 +86,7 @@ async def test_celery_entries_with_and_without_a_history(zk: coord.Client) -> No
     expected = [
         "new  Celery  no runs yet",
         f"old  Celery  last: {DUE} done",
-        f"report  Celery  last: {DUE} failed by host7 in 0.5 s, task 17, refused",
+        f"report  Celery  last: failed at {local_time(DUE_MS + 500)} by host7 in 0.5 s, task 17, refused",
         "sending  Celery  running, task 18",
     ]
     assert await text(zk, "/shop") == await text(zk, "/shop/entries") == expected
@@ -131,7 +131,7 @@ async def test_a_timetable_keeps_its_output_next_to_other_jobs(zk: coord.Client)
     timetable, once = await listed(zk, "/jobs")
     assert timetable.text() == f"report  every 1s  next: {local_time(10**13 + 1000)}"
     released = ["name", "schedules", "next_due", "run", "last", "paused_by"]
-    assert list(timetable.json()) == list(once.json()) == [*released, "kind", "path", "state"]
+    assert list(timetable.json()) == list(once.json()) == [*released, "kind", "path", "state", "requested"]
     assert (timetable.json()["kind"], once.json()["kind"]) == ("Timetable", "Once")
 
 

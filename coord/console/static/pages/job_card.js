@@ -110,8 +110,9 @@ class JobRow {
 
 /** Returns the content of each of the `COLUMNS`. */
 function contentsOf({ name, path, kind, is_coord_once, words, last }) {
-    const status = [words.run, words.next].filter((parts) => parts.length > 0);
-    const age = last?.began_ms ? element("div", { class: "soft" }, timeAgo(last.began_ms)) : "";
+    const status = [words.run, words.requested, words.next].filter((parts) => parts.length > 0);
+    const lastTime = last?.ended_ms || last?.began_ms;
+    const age = lastTime ? element("div", { class: "soft" }, timeAgo(lastTime)) : "";
     return [
         [element("a", { href: linkTo("jobs", path), title: path }, name)],
         [is_coord_once ? "coord once" : kind],

@@ -17,6 +17,11 @@ export class JobRuns {
     body = element("section", { class: "card job-runs" });
     #text = null;
 
+    /** `showGroup` is called with the selected path if that znode is not a job. */
+    constructor(showGroup) {
+        this.showGroup = showGroup;
+    }
+
     /** Selects the job whose runs `refresh` reads. With null, the list is hidden. */
     select(path) {
         this.path = path;
@@ -39,6 +44,7 @@ export class JobRuns {
         const text = JSON.stringify([runs, hidden]);
         if (path !== this.path || text === this.#text) return; // redrawing would lose the user's text selection
         this.#text = text;
+        if (runs === null) return this.showGroup(path);
         const notes = hiddenNotes("runs", hidden);
         if (runs.length > 0) this.body.replaceChildren(table(runs), ...notes);
         else if (hidden) this.body.replaceChildren(...notes);
@@ -47,8 +53,14 @@ export class JobRuns {
     }
 }
 
+/** Says which times the runs have, because not every scheduler stores the scheduled time. */
+function timeHeading(runs) {
+    const kinds = [...new Set(runs.map((run) => run.time_kind))].join(" or ");
+    return `${kinds[0].toUpperCase()}${kinds.slice(1)} time`;
+}
+
 function table(runs) {
-    const head = ["Time", "Outcome"].map((name) => element("th", { scope: "col" }, name));
+    const head = [timeHeading(runs), "Outcome"].map((name) => element("th", { scope: "col" }, name));
     const rows = runs.map(({ time, description }) =>
         element("tr", {}, element("td", {}, phrase(time)), element("td", {}, description)),
     );

@@ -1,9 +1,11 @@
 // The "Jobs" view: the jobs of Timetable, Once, Celery and APScheduler, with their next and last runs.
-// With the path of a job in its URL, the view shows the runs of that job instead.
+// With the path of a job in its URL, the view shows the runs of that job instead. With another path, it shows the
+// jobs below that znode.
 
 import { read } from "../api.js";
 import { element } from "../dom.js";
 import { count } from "../format.js";
+import { linkTo } from "../routes.js";
 import { keepCards } from "./in_place.js";
 import { JobCard } from "./job_card.js";
 import { JobRuns } from "./job_runs.js";
@@ -18,20 +20,31 @@ export class JobsPage {
         this.container = element("section", { class: "page" });
         this.search = new ViewSearch(this, "timetables", "jobs");
         const { status, controls, poller, notes } = this.search;
-        this.head = element("div", { class: "page-head" }, element("h1", {}, "Jobs"), status, controls);
-        this.runs = new JobRuns();
+        this.title = element("h1");
+        this.allJobs = element("a", { href: linkTo("jobs") }, "All jobs");
+        this.head = element("div", { class: "page-head" }, this.title, this.allJobs, status, controls);
+        this.runs = new JobRuns((path) => this.#showGroup(path));
         this.container.append(this.head, this.runs.head, poller.warning, notes, this.list, this.empty, this.runs.body);
         this.cards = new Map(); // path of the timetable -> JobCard
     }
 
     show(path) {
-        const job = path === "/" ? null : path;
-        this.runs.select(job);
-        this.head.hidden = job !== null;
-        return this.search.start(job === null ? "/" : null);
+        if (path === "/") return this.#showGroup(path);
+        this.runs.select(path);
+        this.head.hidden = true;
+        return this.search.start(null);
+    }
+
+    #showGroup(path) {
+        this.runs.select(null);
+        this.title.textContent = path === "/" ? "Jobs" : `Jobs below ${path}`;
+        this.allJobs.hidden = path === "/";
+        this.head.hidden = false;
+        return this.search.start(path);
     }
 
     hide() {
+        this.runs.select(null); // a late response must not start a search
         this.search.stop();
     }
 

@@ -42,9 +42,12 @@ function isGone(node) {
     return !node?.isConnected || node.closest("[hidden]") !== null;
 }
 
-/** Identifies an element across redraws. A button that appears in every row needs a unique `name`. */
+/**
+ * Identifies an element across redraws. A button that appears in every row needs a unique `name`, and an element
+ * whose text changes needs a `data-name`.
+ */
 function nameOf(node) {
-    return node.name || node.getAttribute("aria-label") || node.textContent;
+    return node.name || node.dataset.name || node.getAttribute("aria-label") || node.textContent;
 }
 
 function findReplacement({ node, name, ancestors }) {

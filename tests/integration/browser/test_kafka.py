@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from coord import blocking
+from coord.__main__ import main
 from coord.testing import server_in_thread
 from tests.integration.browser.console_thread import console_in_thread, expect
 
@@ -37,7 +38,7 @@ def test_a_partition_below_its_minimum_is_marked(page):
         registration = registry.register(blocking.BrokerInfo(1), disk_id="first", min_in_sync=2)
         with registration, console_in_thread(server.connect_string) as address:
             page.goto(f"{address}#/kafka")
-            expect(page.locator(".topic .badge")).to_have_text(["1 under min ISR"])
+            expect(page.locator(".topic .badge")).to_have_text(["1 under-min-isr"])
             expect(page.locator(".broker .soft")).to_have_text("leads 1 partition · min_in_sync 2")
 
 
@@ -91,3 +92,22 @@ def test_further_clusters_are_links(page, address, zk, root):
     page.goto(f"{address}#/kafka")
     page.get_by_role("link", name=f"Show the cluster in {root}/20").click()
     expect(page.locator(".cluster .page-head h2")).to_have_text([f"Cluster in {root}/20"])
+
+
+def test_an_update_keeps_the_focus_and_counts_as_the_command_does(page, address, hosts, zk, root, capsys):
+    topics = blocking.Topics(zk, root)
+    for topic, broker in [("audit", 1), ("orders", 2)]:
+        topics.create(topic, {0: [broker]})
+        topics.elect_unclean((topic, 0), broker, leader_epoch=0)
+    registry = blocking.BrokerRegistry(zk, root)
+    orders = page.locator("summary", has_text="orders")
+    with registry.register(blocking.BrokerInfo(1)):
+        with registry.register(blocking.BrokerInfo(2)):
+            page.goto(f"{address}#/kafka{root}")
+            orders.focus()
+            expect(orders.locator(".badge")).to_have_count(0)
+        expect(page.locator(".topic-name")).to_have_text(["orders", "audit"])
+        expect(orders).to_be_focused()
+        main(["--server", hosts, "topics", "describe", "--chroot", root])
+        assert "1 offline, 1 under-replicated" in capsys.readouterr().out
+        expect(orders.locator(".badge")).to_have_text(["1 offline", "1 under-replicated"])

@@ -155,7 +155,7 @@ class ClusterCard {
             { class: "topic", open: this.open.has(name) },
             element(
                 "summary",
-                {},
+                { "data-name": name },
                 element("span", { class: "topic-name" }, name),
                 badges(partitions),
                 element("span", { class: "soft" }, count(partitions.length, "partition")),
@@ -181,16 +181,17 @@ async function readCluster(chroot) {
     }
 }
 
-const isLeaderless = (partition) => partition.offline;
-const isLagging = (partition) => partition.under_replicated && !partition.offline;
+const isOffline = (partition) => partition.offline;
+const isUnderReplicated = (partition) => partition.under_replicated;
 const isUnderMinIsr = (partition) => partition.under_min_isr;
-const isUnwritable = (partition) => isLeaderless(partition) || isUnderMinIsr(partition);
+const isUnwritable = (partition) => isOffline(partition) || isUnderMinIsr(partition);
 const isMoving = (partition) => partition.move !== null;
 
+// These have the names and counts of `coord topics describe`. A partition can be in several conditions.
 const CONDITIONS = [
-    { applies: isLeaderless, style: "badge-bad", label: "without a leader" },
-    { applies: isUnderMinIsr, style: "badge-bad", label: "under min ISR" },
-    { applies: isLagging, style: "badge-warn", label: "under-replicated" },
+    { applies: isOffline, style: "badge-bad", label: "offline" },
+    { applies: isUnderMinIsr, style: "badge-bad", label: "under-min-isr" },
+    { applies: isUnderReplicated, style: "badge-warn", label: "under-replicated" },
     { applies: isMoving, style: "badge-accent", label: "moving" },
 ];
 
@@ -260,7 +261,7 @@ function table(partitions) {
     const rows = partitions.map((partition) =>
         element(
             "tr",
-            { class: isUnwritable(partition) ? "row-bad" : isLagging(partition) ? "row-warn" : null },
+            { class: isUnwritable(partition) ? "row-bad" : isUnderReplicated(partition) ? "row-warn" : null },
             element("td", {}, partition.number),
             element("td", {}, partition.leader ?? "none"),
             element("td", {}, partition.replicas.join(", ")),

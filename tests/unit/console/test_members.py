@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from coord.client.connection.hosts import Host
-from coord.console.members import client_hosts, mean_since, parse_cons
+from coord.console.members import client_hosts, list_connections, mean_since, parse_cons
+from coord.tools.server_queries import Listings
 
 
 def test_members_from_the_configuration() -> None:
@@ -38,4 +39,21 @@ def test_the_output_of_cons_is_parsed() -> None:
             "mean_ms": 1,
             "max_ms": 30,
         }
+    ]
+
+
+def test_clients_are_ranked_by_their_requests_between_two_listings() -> None:
+    def cons(**requests: int) -> str:
+        return "".join(f" /{name}:1[1](recved={count},sid=0x1)\n" for name, count in requests.items())
+
+    steady, restarted = Host("steady", 2181), Host("restarted", 2181)
+    earlier = Listings({steady: cons(idle=9000, busy=10, reset=500, gone=7)})
+    later = Listings({steady: cons(idle=9000, busy=110, reset=3, new=20), restarted: cons(unknown=800)})
+    clients = list_connections(later, earlier, 2.0)["clients"]
+    assert [(client["address"], client["requests_per_s"]) for client in clients] == [
+        ("busy:1", 50),
+        ("new:1", 10),
+        ("idle:1", 0),
+        ("unknown:1", None),
+        ("reset:1", 0),
     ]

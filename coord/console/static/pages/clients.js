@@ -7,7 +7,7 @@ import { missingServerNotes } from "./whitelist_hint.js";
 import { number, snapshotNote, timeAgo } from "../format.js";
 
 const ROWS_MAX = 100;
-const COLUMNS = ["Client", "Session", "Connected", "Total requests", "Latency", "Server"];
+const COLUMNS = ["Client", "Session", "Connected", "Requests/s", "Total requests", "Latency", "Server"];
 
 export function clientsCard() {
     const rows = element("div");
@@ -76,24 +76,25 @@ function table(result, text) {
                 { class: "hint" },
                 total ? "No client matches the filter." : "No clients are connected.",
             ),
-        remaining > 0 && element("p", { class: "hint" }, `and ${number(remaining)} more with fewer requests`),
+        remaining > 0 && element("p", { class: "hint" }, `and ${number(remaining)} more with a lower load`),
         filter &&
             total > clients.length &&
             partialNote(
-                `The filter covers only the ${number(clients.length)} of ${number(total)} clients with the most requests.`,
+                `The filter covers only the ${number(clients.length)} of ${number(total)} clients with the highest load.`,
             ),
         ...notes,
         snapshotNote(time),
     ].filter(Boolean);
 }
 
-function row({ address, session, since_ms, requests, waiting, mean_ms, max_ms, server }) {
+function row({ address, session, since_ms, requests_per_s, requests, waiting, mean_ms, max_ms, server }) {
     return element(
         "tr",
         {},
         element("td", { class: "mono" }, address),
         element("td", { class: "mono" }, session),
         element("td", {}, timeAgo(since_ms)),
+        element("td", {}, requests_per_s === null ? "–" : number(Math.round(requests_per_s))),
         element("td", {}, number(requests), waiting > 0 && ` (${number(waiting)} queued)`),
         element("td", {}, `avg ${mean_ms} ms, max ${max_ms} ms`),
         element("td", { class: "mono" }, server),

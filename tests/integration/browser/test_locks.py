@@ -6,6 +6,7 @@ import os
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from threading import Event
 from typing import Any
 from uuid import UUID
 
@@ -186,3 +187,53 @@ def test_the_filter_of_clients_says_if_it_covers_only_some(
         page.get_by_role("button", name="List").click()
         page.get_by_label("Filter the clients").fill("nobody")
         expect(page.get_by_role("note")).to_contain_text("covers only the 1 of")
+
+
+def test_releasing_one_of_two_readers_promises_nothing_to_the_writer(
+    page: Any, address: str, zk: Any, root: str
+) -> None:
+    for marker in ("__rlock__", "__rlock__", "__lock__"):
+        zk.create(f"{root}/{GUID}{marker}", ephemeral=True, sequential=True)
+    page.goto(f"{address}#/locks{root}")
+    page.get_by_role("button", name="Release").first.click()
+    expect(page.get_by_role("dialog")).to_contain_text("This deletes only this holder's znode.")
+    expect(page.get_by_role("dialog")).not_to_contain_text("waiter")
+    page.get_by_role("button", name="Release lock").click()
+    expect(page.locator(".holder")).to_have_count(1)
+    expect(page.locator(".lock")).to_contain_text("1 waiting")
+
+
+def test_a_card_shows_the_kind_and_limit_of_a_semaphore(page: Any, address: str, zk: Any, root: str) -> None:
+    def kind(name: str) -> Any:
+        return page.locator(".lock", has_text=f"{root}/{name}").locator(".lock-kind")
+
+    curators = blocking.Semaphore(zk, f"{root}/cpu", 3, layout=CURATOR)
+    with curators, blocking.Lock(zk, f"{root}/plain"):
+        with blocking.Semaphore(zk, f"{root}/gpu", 3):
+            page.goto(f"{address}#/locks{root}")
+            expect(kind("gpu")).to_have_text("semaphore · 1 of 3 permits in use")
+            expect(kind("cpu")).to_have_text("semaphore · 1 permit in use")
+            expect(kind("plain")).to_be_hidden()
+            zk.set(f"{root}/gpu", b"5")
+            expect(kind("gpu")).to_have_text("semaphore · 1 of 5 permits in use")
+        expect(kind("gpu")).to_have_text("semaphore")
+
+
+def test_the_client_that_is_busy_now_comes_first(page: Any, address: str, hosts: str) -> None:
+    is_done = Event()
+
+    def keep_reading(client: Any) -> None:
+        while not is_done.wait(0.05):
+            client.exists("/")
+
+    with blocking.connect(hosts) as idle, blocking.connect(hosts) as busy, ThreadPoolExecutor() as pool:
+        for _ in range(2000):
+            idle.exists("/")
+        page.goto(f"{address}#/members")
+        pool.submit(keep_reading, busy)
+        try:
+            page.get_by_role("button", name="List").click()
+            expect(page.locator(".clients tbody tr").first).to_contain_text(hex(busy.session.id))
+            expect(page.get_by_role("columnheader", name="Requests/s")).to_be_visible()
+        finally:
+            is_done.set()

@@ -76,3 +76,11 @@ def test_ten_thousand_lines_are_paged_and_filtered(page, address, zk, root):
     expect(page.locator(".status-line")).to_have_count(400)
     page.get_by_label("Filter the recipes").fill(f"ANN {root}/9999")
     expect(page.locator(".status-path")).to_have_text([f"{root}/9999"])
+
+
+@pytest.mark.usefixtures("recipes")
+def test_only_trouble_has_the_badge_of_a_warning(page, address, zk, root):
+    blocking.Topics(zk, f"{root}/kafka").create("orders", {0: [1]})
+    page.goto(f"{address}#/status{root}")
+    expect(page.locator(".status-line .badge", has_text="waiting").first).to_have_class("badge")
+    expect(page.locator(".status-line .badge-warn")).to_have_text(["failed"])

@@ -1,5 +1,8 @@
 // The "Locks" view: the holders and waiters of each lock. It watches the locks that its search has found.
 // With a path in its URL, the view searches only that subtree.
+//
+// A search puts the locks with waiters first. Between searches, no card moves, because a busy lock has waiters at one
+// moment and none at the next.
 
 import { read } from "../api.js";
 import { linkTo } from "../routes.js";
@@ -13,6 +16,8 @@ import { nothingFound, ViewSearch } from "./view_search.js";
 const WAITERS_SHOWN = 5; // further waiters are collapsed
 
 export class LocksPage {
+    #dueOrder = null; // the paths in the order of the last search, until the cards are in that order
+
     /** The argument is the response of /api/console. */
     constructor({ writable }) {
         this.writable = writable;
@@ -46,6 +51,7 @@ export class LocksPage {
     }
 
     clear() {
+        this.#dueOrder = null;
         keepCards(this.list, this.cards, []);
         this.empty.hidden = true;
         this.watchCards();
@@ -64,10 +70,22 @@ export class LocksPage {
 
     finish({ lines, last }) {
         const found = new Set(lines.map(({ lock }) => lock.path));
-        keepCards(this.list, this.cards, found);
+        const remaining = [...this.cards.keys()].filter((path) => found.has(path));
+        keepCards(this.list, this.cards, remaining);
+        const contended = [...found].filter((path) => this.cards.get(path).hasWaiters);
+        this.#dueOrder = [...contended, ...found];
+        if (!this.search.isPointingAtButton) this.#applyOrder();
         this.empty.hidden = this.cards.size > 0 || Boolean(last.hidden);
         this.watchCards();
         return count(found.size, "lock");
+    }
+
+    /** The cards that a later search has added in the meantime stay at the end. */
+    #applyOrder() {
+        const paths = [...this.#dueOrder, ...this.cards.keys()];
+        this.#dueOrder = null;
+        this.cards = new Map(paths.map((path) => [path, this.cards.get(path)]));
+        keepCards(this.list, this.cards, this.cards.keys());
     }
 
     /** Watches keep the cards current, so this only repeats the reads that have failed. */
@@ -80,9 +98,10 @@ export class LocksPage {
         this.watchCardsSoon();
     }
 
-    /** A card keeps its height while the pointer is on a button, so that the button does not move. */
+    /** The cards keep their heights and order while the pointer is on a button, so that the button does not move. */
     releaseLayout() {
         for (const { container } of this.cards.values()) container.style.height = "";
+        if (this.#dueOrder) this.#applyOrder();
     }
 
     /** Collects the paths once for many changes. */
@@ -112,24 +131,28 @@ export class LocksPage {
         setText(this.limitNote, marked ? `${number(marked)} not updated automatically; search again to refresh` : "");
     }
 
-    /** Rereads a lock if its contenders may have changed. That includes the first event for a path. */
+    /** Rereads a lock if its contenders or its limit may have changed. That includes the first event for a path. */
     changed({ path, stat }) {
+        const zxids = `${stat?.pzxid} ${stat?.mzxid}`;
         for (const card of this.cards.values()) {
             const { paths, seen } = card;
-            if (!paths.has(path) || (seen.has(path) && seen.get(path) === stat?.pzxid)) continue;
-            seen.set(path, stat?.pzxid);
+            if (!paths.has(path) || seen.get(path) === zxids) continue;
+            seen.set(path, zxids);
             this.reread(card).catch(() => {}); // `refresh` tries again, and reports the error
         }
     }
 }
 
 class LockCard {
-    seen = new Map(); // watched path -> its last known pzxid, because a cversion repeats if the znode is recreated
+    seen = new Map(); // watched path -> its last known zxids, because a version repeats if the znode is recreated
     readAt = 0;
     hasFailed = false;
+    hasWaiters = false;
     #latestRead = null; // its response may overtake an earlier one
     #drawn = null;
-    #waiting = element("span", { class: "badge badge-warn" });
+    #kind = "lock";
+    #kindLine = element("p", { class: "soft lock-kind" });
+    #waiting = element("span", { class: "badge badge-accent" });
     #unwatched = element("span", { class: "badge unwatched" }, "not updated");
     #first = element("ul", { class: "contenders" });
     #rest = element("ul", { class: "contenders" });
@@ -141,7 +164,7 @@ class LockCard {
         Object.assign(this, { path, page, paths: new Set([path]) });
         const title = element("h2", { class: "mono" }, element("a", { href: linkTo("tree", path) }, path));
         this.head = element("div", { class: "card-head" }, title, this.#waiting);
-        this.container = element("section", { class: "card lock" }, this.head, this.#first, this.#more);
+        this.container = element("section", { class: "card lock" }, this.head, this.#kindLine, this.#first, this.#more);
         this.container.addEventListener("animationend", () => this.container.classList.remove("flash"));
     }
 
@@ -172,9 +195,13 @@ class LockCard {
         if (this.#drawn && this.page.search.isPointingAtButton)
             this.container.style.height ||= `${this.container.getBoundingClientRect().height}px`;
         this.#drawn = text;
-        const { parents, holders, waiting } = lock;
-        // An idle semaphore looks like a free lock, so the card keeps the parents that it has seen.
+        const { kind, parents, holders, waiting } = lock;
+        this.hasWaiters = waiting.length > 0;
+        // An idle semaphore looks like a free lock, so the card keeps the parents and the kind that it has seen.
         for (const parent of parents) this.paths.add(parent);
+        this.#kind = kind ?? this.#kind;
+        this.#kindLine.textContent = kind === "semaphore" ? `${kind} · ${permitsText(lock)} in use` : this.#kind;
+        this.#kindLine.hidden = this.#kind === "lock";
         const rows = waiting.map((waiter, index) => contenderRow(waiter, String(index + 1), "waiting"));
         const rest = rows.splice(WAITERS_SHOWN);
         this.#waiting.textContent = waiting.length > 0 ? `${number(waiting.length)} waiting` : "";
@@ -196,6 +223,11 @@ class LockCard {
         if (hasItems) rows.push(remark("These clients hold items of a queue. Use coord queue to inspect it."));
         return rows;
     }
+}
+
+function permitsText({ holders, limit }) {
+    if (limit === null) return count(holders.length, "permit");
+    return `${number(holders.length)} of ${count(limit, "permit")}`;
 }
 
 /** `release` opens the dialog that releases the lock, or is false if the lock cannot be released. */

@@ -24,8 +24,8 @@ export function openRelease(lock, { path, who, owner, since_ms, session, token_s
         element(
             "p",
             {},
-            "The next waiter gets the lock immediately. If the holder is still running, both will run at once, " +
-                "so make sure that it has exited.",
+            "This deletes only this holder's znode. It does not stop the holder, which may keep working " +
+                "while another client gets the lock, so make sure that it has exited.",
         ),
     ];
     openDialog("Release this lock?", content, {

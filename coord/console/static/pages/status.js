@@ -21,7 +21,6 @@ export class StatusPage {
     #lines = [];
     #rows = new Map(); // key of a shown line -> StatusRow
     #limit = LINES_AT_ONCE;
-    #scrollTop = 0;
     #title = element("h1");
     #filter = element("input", {
         type: "search",
@@ -52,12 +51,10 @@ export class StatusPage {
 
     show(path) {
         this.#title.textContent = path === "/" ? "Status" : `Status of ${path}`;
-        this.container.scrollTop = this.#scrollTop;
         return this.search.start(path);
     }
 
     hide() {
-        if (this.container.isConnected) this.#scrollTop = this.container.scrollTop;
         this.search.stop();
     }
 

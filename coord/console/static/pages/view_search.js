@@ -102,10 +102,16 @@ export class ViewSearch {
         const search = { startedAt: Date.now(), seen: 0 };
         const error = await this.#search(search, signal).catch((error) => error);
         if (signal.aborted) return;
-        if (error && search.seen === 0) this.#dueAt = Date.now() + RETRY_PAUSE; // as during an outage
         const changesWarning = Boolean(error || this.#error);
-        this.#error = error;
+        if (error?.kind === "no_node" && error.details.path === this.#root) this.#showMissingRoot();
+        else this.#error = error;
+        if (error && search.seen === 0) this.#dueAt = Date.now() + RETRY_PAUSE; // as during an outage
         if (changesWarning) this.poller.start();
+    }
+
+    #showMissingRoot() {
+        this.forget();
+        this.notes.append(element("p", { class: "partial", role: "alert" }, `There is no znode at ${this.#root}.`));
     }
 
     async #search(search, signal) {

@@ -55,7 +55,7 @@ async def _read_kazoo_queue(reader: ZnodeReader, path: str) -> list[StatusLine]:
     if not has_items and not await _was_drained(reader, path, names):
         return []
     counts = f"{status.waiting} waiting, {status.held} held, {status.delayed} delayed"
-    counts += f", {counted(status.aside, 'dead letter')}"
+    counts += f", {counted(status.aside or 0, 'dead letter')}"
     return [_queue_line(path, status, counts, command_line("queue", path))]
 
 

@@ -214,6 +214,7 @@ TROUBLE = {
     "a failed run": ("failed", "boom", job(last=RunRecord(0, 60, outcome="failed", error="boom"))),
     "a dead worker": ("abandoned", "its lock is gone", job(run=RUNNING_RUN)),
     "a job without workers": ("not served", "not served since", job(is_overdue=True)),
+    "an ignored request": ("not served", "run requested by bob", job(asked=Command("bob", 0))),
     "an impossible record": ("failed", "impossible value", calls(store_impossible_time)),
     "a lost controller": ("failed", "no controller; 1 broker", cluster([1], controller=None)),
     "topics without a controller": (

@@ -42,7 +42,7 @@ OPTION = re.compile(r"^  (-\S+(?: \S+)*)(.*(?:\n {4,}\S.*)*)\n?", re.MULTILINE)
 
 
 def main_help() -> str:
-    """Return the help that click generates for ``coord --help``."""
+    """Return the help that click generates, which ``coord help`` prints."""
     context = click.Context(cli, info_name="coord", terminal_width=80, **cli.context_settings)
     return cli.get_help(context).rstrip()
 

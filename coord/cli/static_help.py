@@ -1,11 +1,13 @@
-"""The output of `coord --help` and `coord --version`, as constants that need neither click nor any command.
+"""The output of `coord help`, `--help` and `--version`, which needs neither click nor any command.
 
-Both are therefore fast, and work without the ``cli`` extra. ``python -m docs.reference_pages`` writes `HELP`
+It is therefore fast, and works without the ``cli`` extra. ``python -m docs.reference_pages`` writes `HELP`
 from click's help, and a test checks that it is current.
 """
 
 from __future__ import annotations
 
+import re
+import textwrap
 from collections.abc import Sequence
 from typing import Final
 
@@ -42,6 +44,11 @@ client is connected. `serve`, `demo`, `ensemble`, `init`, `leave`, `restore`,
 `inspect`, `migrate` and `salvage` have their own options instead.
 """
 """The end of the help. ``\\b`` keeps click from wrapping the lines up to the next empty one."""
+
+_FURTHER_HELP: Final = """\
+Choose the servers with --server HOST:PORT, or with --server local: for a local
+server. `coord help` describes all commands, options and exit codes, and
+`coord help COMMAND` describes one command."""
 
 _INDENTED: Final = "\n".join(f"  {line}".rstrip() for line in EPILOG.splitlines() if line != "\b")
 
@@ -166,9 +173,30 @@ Options:
 
 def static_output(arguments: Sequence[str]) -> str:
     """Return the text to print if the arguments ask only for the help or the version, and "" otherwise."""
-    if list(arguments) in ([], ["-h"], ["--help"]):
-        return HELP.rstrip()
-    return version_line() if list(arguments) == ["--version"] else ""
+    match list(arguments):
+        case [] | ["-h"] | ["--help"]:
+            return short_help()
+        case ["help"]:
+            return HELP.rstrip()
+        case ["--version"]:
+            return version_line()
+    return ""
+
+
+def short_help() -> str:
+    """Return the everyday commands of `HELP` with their descriptions, and the others by name."""
+    commands = HELP.partition("\n\nOptions:")[0]
+    usage, description, _, everyday, *sections = commands.split("\n\n")
+    others = "\n".join(["Other commands:", *map(_names_in, sections)])
+    return "\n\n".join([usage, description, everyday, others, _FURTHER_HELP])
+
+
+def _names_in(section: str) -> str:
+    heading = section.partition("\n")[0]
+    names = ", ".join(re.findall(r"^  (\S+)", section, re.MULTILINE))
+    return textwrap.fill(
+        f"{heading} {names}", 79, initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False
+    )
 
 
 def version_line() -> str:

@@ -12,7 +12,7 @@ from coord.cli.runner import Target
 from coord.tools.command_io import Output
 from coord.tools.results import Message
 
-SECTION = "Other tools"  # the heading under which `coord --help` lists these commands
+SECTION = "Other tools"  # the heading under which `coord help` lists these commands
 
 
 @cli.command()

@@ -20,7 +20,7 @@ from coord.tools.brokers import list_brokers
 from coord.tools.server_table import SORT_KEYS
 from coord.tools.status.command import show_status
 
-SECTION = "Locks, jobs and monitoring"  # the heading under which `coord --help` lists these commands
+SECTION = "Locks, jobs and monitoring"  # the heading under which `coord help` lists these commands
 
 watch_option = click.option("--watch", is_flag=True, help="Print again after each change.")
 

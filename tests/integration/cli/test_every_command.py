@@ -77,7 +77,7 @@ def test_json_has_one_object_per_line(
 def test_help_has_a_first_line_that_is_not_cut_off(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([command, "--help"]) == 0
     assert f"Usage: coord {command}" in capsys.readouterr().out
-    assert main(["--help"]) == 0
+    assert main(["help"]) == 0
     line = next(line for line in capsys.readouterr().out.splitlines() if line.startswith(f"  {command} "))
     assert not line.endswith("...")
 
@@ -101,8 +101,19 @@ def test_the_help_and_the_version_need_neither_trio_nor_click() -> None:
     subprocess.run([sys.executable, "-c", code], check=True, stdout=subprocess.DEVNULL)
 
 
+def test_the_short_help_names_every_command_on_one_screen(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["--help"]) == 0
+    text = capsys.readouterr().out
+    assert len(text.splitlines()) <= 40
+    assert max(map(len, text.splitlines())) <= 80
+    assert "Run a command while holding a lock." in text
+    assert set(cli.all_commands()) <= set(text.replace(",", " ").split())
+    assert main([]) == 2
+    assert capsys.readouterr() == (text, "")
+
+
 def test_sections_of_the_help_are_in_order(capsys: pytest.CaptureFixture[str]) -> None:
-    main(["--help"])
+    main(["help"])
     text = capsys.readouterr().out
     places = [
         text.index(f"\n{section}:") for section in ("Everyday commands", "Znodes", "Servers", "Options")

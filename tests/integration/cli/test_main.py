@@ -387,7 +387,7 @@ def test_the_servers_may_come_from_the_environment(
 
 
 def test_help_has_examples_and_exit_codes(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--help"]) == 0
+    assert main(["help"]) == 0
     text = capsys.readouterr().out
     for word in (
         "serve",
@@ -400,8 +400,6 @@ def test_help_has_examples_and_exit_codes(capsys: pytest.CaptureFixture[str]) ->
         "zkCli",
     ):
         assert word in text
-    assert main([]) == 2
-    assert capsys.readouterr() == (text, "")
     assert main(["create", "--help"]) == 0
     assert "delete the znode when the session ends" in " ".join(capsys.readouterr().out.split())
 

@@ -42,7 +42,7 @@ def test_the_row_of_an_order_rejects_the_late_write(coord_server):
 
 @pytest.mark.slow
 def test_the_store_of_the_tutorial_gives_each_number_to_one_report(coord_server, tmp_path):
-    write_programs("tutorial.md", tmp_path, [], {"127.0.0.1:2181": coord_server.connect_string})
+    write_programs("tutorial.md", tmp_path, [], {"local:": coord_server.connect_string})
     output_of("writer.py", cwd=tmp_path)
     with closing(sqlite3.connect(tmp_path / "reports.db")) as db:
         assert db.execute("SELECT * FROM reports").fetchall() == [(1, "two")]

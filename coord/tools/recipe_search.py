@@ -1,7 +1,8 @@
 """The search for recipes that `coord status`, `coord locks`, `coord jobs` and the console share.
 
 Recipes are not registered anywhere. A `Finder` therefore names *candidates* from the listings of a walk, and
-then reads each candidate once. docs/design/status.md has the evidence that each finder requires.
+then reads each candidate once. A program's own znodes must not be listed, so a common name such as ``state``
+or ``ready`` is never enough evidence. A finder takes names and formats from the recipe's own module.
 
 The search only reads. It sends no `sync`, so the console can use it on a read-only server.
 """

@@ -1,5 +1,5 @@
 """`coord status`: one line for each recipe in a subtree, with trouble first.
 
 Start with `command`, and `report`, which defines the lines. Each other module has the finders of some
-recipes, for `coord.tools.recipe_search`. docs/design/status.md has their rules.
+recipes, for `coord.tools.recipe_search`.
 """

@@ -1,6 +1,16 @@
 """Decides among which members a `Partitioner` divides its items while members come and go. Sans-I/O.
 
-docs/design/recipes.md ("Restarts of members") has the rules and their reasons. Times are in seconds.
+A member *counts* these members:
+
+- Once the list of members has been stable for `settle` seconds, it counts the current ones.
+- If it starts in a group that is at work, it counts the current members at once, and those that join before
+  the list is stable. In a new session, it also counts those that it counted before.
+- It stops counting a member that has been absent for `settle` seconds, even if the list is not stable.
+- If the list has been changing for `CHURN_SETTLES` periods, it counts the members that stayed throughout, and
+  the counted ones that left at most once.
+
+Without `sticky`, the exceptions to the first rule apply only to members that have a name, or whose session
+has expired. docs/design/recipes.md ("Restarts of members") gives the reasons. Times are in seconds.
 """
 
 from __future__ import annotations

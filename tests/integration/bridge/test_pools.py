@@ -13,7 +13,7 @@ from tests.support.servers import ServerProcess
 from tests.support.tools import require_module
 from tests.support.waiting import WAIT_SECONDS
 
-MANUAL = Path(__file__).parents[3] / "docs/reference/thread_rules.md"
+MANUAL = Path(__file__).parents[3] / "docs/howto/threads_and_asyncio.md"
 METHODS = ("fork", "spawn", "forkserver")
 FORMS = ("arguments", "decorated")
 

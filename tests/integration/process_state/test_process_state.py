@@ -1,4 +1,4 @@
-"""coord leaves the process-wide state alone, except as docs/reference/thread_rules.md says."""
+"""coord leaves the process-wide state alone, except as docs/howto/threads_and_asyncio.md says."""
 
 import json
 import subprocess

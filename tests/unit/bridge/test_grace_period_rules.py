@@ -1,4 +1,4 @@
-"""The state machine behind the table of requests to stop in docs/reference/thread_rules.md."""
+"""The state machine behind the table of requests to stop in docs/howto/shutdown.md."""
 
 from __future__ import annotations
 

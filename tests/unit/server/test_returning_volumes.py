@@ -177,7 +177,7 @@ def test_a_log_that_returns_is_neither_replayed_nor_deleted(standalone, tmp_path
 
 @pytest.mark.parametrize("has_started", [False, True])
 def test_a_second_salvage_names_a_returned_log_and_can_recover_it(standalone, tmp_path, capsys, has_started):
-    """The steps are those of "Recover a returned log" in the reference."""
+    """The steps are those of "Recover a returned log" in docs/howto/recovery.md."""
     coord_dir = write_disk(standalone)
     log = coord_dir / "log"
     unmount(log, tmp_path)

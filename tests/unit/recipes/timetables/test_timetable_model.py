@@ -2,7 +2,7 @@
 
 A history is a series of *phases*. In each of them, some of the schedules have a worker. The model knows when
 each worker was really running, and judges the planner's runs and records by that alone. It accepts only
-the three exceptions in docs/reference/timetable_rules.md ("Limits of schedule changes"), and counts them.
+the three exceptions in docs/design/jobs.md ("Limits of schedule changes"), and counts them.
 """
 
 from __future__ import annotations

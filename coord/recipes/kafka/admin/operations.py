@@ -1,7 +1,7 @@
 """`TopicOperations`, the methods of `Topics` with which an operator inspects and repairs a cluster.
 
 `coord topics` calls them. They check their arguments, and leave the work to `inspection`, `move_plans`,
-`plan_execution` and `unclean_election`. See docs/design/topic_operations.md.
+`plan_execution` and `unclean_election`. See docs/design/brokers.md.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Further moves are submitted as pending ones end. A *blocked* move, which has no leader or a dead target, may
 never end, so it is submitted last. It is *idle* while it copies nothing, and only then can it be exempt from
-the batch size. See docs/design/topic_operations.md.
+the batch size. See docs/design/brokers.md.
 """
 
 from __future__ import annotations

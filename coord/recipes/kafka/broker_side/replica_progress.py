@@ -1,6 +1,6 @@
 """The sans-I/O core of `FollowerTracker`: a partition's high watermark and the changes of its ISR.
 
-docs/design/follower_tracking.md defines the four rules. The *maximal ISR* is the stored in-sync replicas
+docs/design/brokers.md defines the four rules. The *maximal ISR* is the stored in-sync replicas
 (ISR) plus the followers whose addition is in progress. A *member* is a follower in the maximal ISR.
 
 After each call, and at `next_deadline`, the owner calls `advance` and `begin_change`. It writes the change

@@ -1,6 +1,6 @@
 """Decides how a cluster's metadata is recovered from its brokers' inventories. Sans-I/O.
 
-docs/reference/broker_rules.md has the rules, and docs/design/metadata_recovery.md gives the reasons.
+docs/design/broker_data_safety.md gives the reasons.
 """
 
 from __future__ import annotations

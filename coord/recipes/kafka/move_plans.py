@@ -1,6 +1,6 @@
 """Plans the moves that drain brokers, fill new ones or change a replication factor. Sans-I/O.
 
-docs/reference/broker_rules.md has the rules. A broker's *load* is the number of its replicas. Equal
+A broker's *load* is the number of its replicas, and one without a rack counts as a rack of its own. Equal
 arguments give equal plans, so a plan that was printed can be computed again to execute it.
 """
 

@@ -42,7 +42,7 @@ def test_a_partition_below_its_minimum_is_marked(page):
             expect(page.locator(".broker .soft")).to_have_text("leads 1 partition · min_in_sync 2")
 
 
-def test_any_chroot_can_be_entered_and_shows_the_brokers_that_are_down(page, address, zk, root):
+def test_any_chroot_can_be_entered_and_shows_the_dead_brokers(page, address, zk, root):
     chroot = f"{root}/prod/kafka"
     blocking.Topics(zk, chroot).create("orders", {0: [1, 2]})
     with blocking.BrokerRegistry(zk, chroot).register(blocking.BrokerInfo(1)):
@@ -50,7 +50,7 @@ def test_any_chroot_can_be_entered_and_shows_the_brokers_that_are_down(page, add
         expect(page.get_by_text("There is no Kafka cluster in /missing.")).to_be_visible()
         page.get_by_label("Chroot").fill(chroot)
         page.keyboard.press("Enter")
-        expect(page.locator(".broker", has_text="down").locator("h2")).to_have_text(["Broker 2"])
+        expect(page.locator(".broker", has_text="dead").locator("h2")).to_have_text(["Broker 2"])
 
 
 def test_an_invalid_chroot_is_named(page, address):

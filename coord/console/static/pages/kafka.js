@@ -114,7 +114,7 @@ class ClusterCard {
         // Only the first topics are shown, so those that need attention come first.
         const sorted = [...topics.filter(needsAttention), ...topics.filter((topic) => !needsAttention(topic))];
         const summary = [
-            count(brokers.length, "broker") + (dead.length ? ` up, ${number(dead.length)} down` : ""),
+            count(brokers.length, "broker") + (dead.length ? ` registered, ${number(dead.length)} dead` : ""),
             count(topics.length, "topic"),
             count(partitions.length, "partition"),
         ];
@@ -220,7 +220,7 @@ function problemsCard(problems) {
 }
 
 function deadBrokerCard({ broker, replicas }) {
-    const badge = element("span", { class: "badge badge-bad" }, "down");
+    const badge = element("span", { class: "badge badge-bad" }, "dead");
     return element(
         "section",
         { class: "card broker" },

@@ -10,9 +10,9 @@ from typing import Any, Final
 from coord.tools.formats import printable
 from coord.tools.lock_status import ContenderStatus
 
-TROUBLE: Final = ("failed", "abandoned", "not served")
+FAULT_STATES: Final = ("failed", "abandoned", "not served")
 """A healthy system has no line with one of these states."""
-RANKED_STATES: Final = (*TROUBLE, "paused", "waiting")
+RANKED_STATES: Final = (*FAULT_STATES, "paused", "waiting")
 """These come first, in this order. The other states are "held", "running", "in use" and "idle"."""
 
 DESCRIPTION_CHARACTERS: Final = 120
@@ -35,8 +35,8 @@ class StatusLine:
     """Whether the parent of `path` belongs to the recipe, too, as that of a timetable's job does."""
 
     @property
-    def is_trouble(self) -> bool:
-        return self.state in TROUBLE
+    def is_fault(self) -> bool:
+        return self.state in FAULT_STATES
 
     @property
     def order(self) -> tuple[int, str]:

@@ -79,7 +79,7 @@ def test_ten_thousand_lines_are_paged_and_filtered(page, address, zk, root):
 
 
 @pytest.mark.usefixtures("recipes")
-def test_only_trouble_has_the_badge_of_a_warning(page, address, zk, root):
+def test_only_a_fault_has_the_badge_of_a_warning(page, address, zk, root):
     blocking.Topics(zk, f"{root}/kafka").create("orders", {0: [1]})
     page.goto(f"{address}#/status{root}")
     expect(page.locator(".status-line .badge", has_text="waiting").first).to_have_class("badge")

@@ -1,4 +1,4 @@
-"""The rule of `coord status`: a healthy system has no line of trouble, and each trouble has one.
+"""The rule of `coord status`: a healthy system has no line that reports a fault, and each fault has one.
 
 Each row brings one recipe into a state, on coord's server and on Apache ZooKeeper.
 """
@@ -199,7 +199,7 @@ HEALTHY = {
 }
 """The state of each row's only line, and its setup."""
 
-TROUBLE = {
+FAULTY = {
     "a broken barrier": ("failed", "the last group broke: ", calls(break_barrier)),
     "a dead letter": (
         "failed",
@@ -266,19 +266,19 @@ async def line_in_state(zk, state):
 
 
 @pytest.mark.parametrize(("state", "set_up"), HEALTHY.values(), ids=HEALTHY)
-async def test_a_healthy_recipe_is_no_trouble(zk, tasks, state, set_up):
+async def test_a_healthy_recipe_reports_no_fault(zk, tasks, state, set_up):
     await set_up(zk, tasks)
     line = await line_in_state(zk, state)
-    assert not line.is_trouble
+    assert not line.is_fault
     if await zk.exists(records.topic_path("orders")):
         assert await describe(zk, Recorder(), "", None, []) == 0
 
 
-@pytest.mark.parametrize(("state", "text", "set_up"), TROUBLE.values(), ids=TROUBLE)
-async def test_trouble_is_explained_above_a_line_that_waits(zk, tasks, state, text, set_up):
+@pytest.mark.parametrize(("state", "text", "set_up"), FAULTY.values(), ids=FAULTY)
+async def test_a_fault_is_explained_above_a_line_that_waits(zk, tasks, state, text, set_up):
     await set_up(zk, tasks)
     line = await line_in_state(zk, state)
-    assert line.is_trouble
+    assert line.is_fault
     assert text in line.summary
     await Queue(zk, "/a").put("item")
     assert [line.state for line in (await report(zk)).lines] == [state, "waiting"]

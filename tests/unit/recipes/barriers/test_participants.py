@@ -37,7 +37,7 @@ async def test_a_timeout_names_a_bounded_number_of_participants(timeout: int) ->
             Member(world.zk, nursery, 64, name=name)
         await until_members(world.zk, 13)
         await world.zk.create(f"{PATH}/notes")
-        expected = r"14 arrived \(this member 'b'; 'a'; (session [^;]*b'somebody'[^;]*; ){9}3 not shown\)$"
+        expected = r"14 arrived \(this member 'b'; 'a'; (session [^;]* 'somebody'[^;]*; ){9}3 not shown\)$"
         with trio.fail_after(timeout + 0.5), pytest.raises(trio.TooSlowError, match=expected):
             async with DoubleBarrier(world.zk, PATH, 64, layout=KAZOO, name="b").enter(timeout=timeout):
                 pass

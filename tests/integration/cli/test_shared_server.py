@@ -104,7 +104,7 @@ TEAM_VIEWS = [
     "lock?path={team}/lock",
     "timetables?below={team}",
     "timetable?path={team}/jobs",
-    "runs?path={team}/jobs&name=ours",
+    "runs?path={team}/jobs/report",
     "status?below={team}",
     "cluster?chroot={team}/kafka",
 ]
@@ -141,8 +141,9 @@ def connect(server, user):
 @contextmanager
 def working_team(server, team):
     label = LABELS[team]
-    job = ["once", "--every", "1h", f"/{team}/jobs/{label}", "--", "true"]
-    assert main(["--server", server, *options_of(team), *job]) == 0
+    for name in (label, "report"):
+        job = ["once", "--every", "1h", f"/{team}/jobs/{name}", "--", "true"]
+        assert main(["--server", server, *options_of(team), *job]) == 0
     with connect(server, team) as zk:
         for name in ("data", "data/leaf", f"data/{label}"):
             zk.create(f"/{team}/{name}", label.encode())
@@ -253,7 +254,7 @@ async def test_each_view_shows_the_own_team_and_names_what_it_cannot_read(server
         assert login.status_code == 200
         for url in TEAM_VIEWS:
             own = await view(url.format(team="/billing"))
-            assert re.search("ours|/billing/jobs", own), url
+            assert re.search("ours|/billing/jobs|done by", own), url
             assert not re.search(NOT_SHOWN, own), url
             assert re.search(NOT_SHOWN, await view(url.format(team="/rivals"))), url
         for url, path in SEARCHES.items():

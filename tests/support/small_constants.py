@@ -86,7 +86,8 @@ def small_constants(seed: int) -> Iterator[None]:
 @cache
 def _import_coord() -> None:
     """A module that is first imported during the block would keep the values that it derives from sizes."""
-    for found in pkgutil.walk_packages(coord.__path__, "coord."):
+    own_directory = coord.__path__[:1]  # `coord demo` appends the whole checkout
+    for found in pkgutil.walk_packages(own_directory, "coord."):
         if not found.name.startswith(OPTIONAL_PACKAGES) and not found.name.endswith("__main__"):
             import_module(found.name)
 

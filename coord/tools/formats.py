@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from coord.internal.formatting import local_datetime
 from coord.wire.records import ACL, Stat, format_perms, in_hex
+
+if TYPE_CHECKING:
+    from coord.recipes import QueueStatus
 
 NATURAL_SORT_MAX: Final = 20_000
 """Longer lists are sorted by code point, which is ten times faster than a natural sort."""
@@ -56,6 +59,12 @@ def _natural_key(name: str) -> list[tuple[int, int, str]]:
 
 def counted(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+
+
+def format_queue_counts(status: QueueStatus) -> str:
+    """Format the counts of a queue whose held items and dead letters are known."""
+    dead_letters = counted(status.aside or 0, "dead letter")
+    return f"{status.waiting} waiting, {status.held} held, {status.delayed} delayed, {dead_letters}"
 
 
 def printable(text: str) -> str:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from coord.internal.formatting import format_age
 from coord.recipes import PendingItem, QueueStatus
-from coord.tools.formats import counted, printable
+from coord.tools.formats import format_queue_counts, printable
 from coord.tools.results import data_json
 from coord.wire.records import in_hex
 
@@ -135,9 +135,7 @@ class QueueReport:
                 f"{head} {status.waiting} waiting or held, {status.delayed} delayed{age}",
                 "held items and dead letters are unknown without --lock-path",
             ]
-        counts = f"{status.waiting} waiting, {status.held} held, {status.delayed} delayed"
-        counts += f", {counted(status.aside or 0, 'dead letter')}"
-        return [f"{head} {counts}{age}"]
+        return [f"{head} {format_queue_counts(status)}{age}"]
 
     def json(self) -> dict[str, Any]:
         held_items = self.held_items

@@ -21,7 +21,7 @@ from coord.recipes.queues.layout import (
     queue_layout,
 )
 from coord.recipes.queues.status import children_of, read_status
-from coord.tools.formats import counted
+from coord.tools.formats import counted, format_queue_counts
 from coord.tools.lock_status import curator_queue_command
 from coord.tools.recipe_search import SAMPLE_SIZE, Finder, ZnodeReader
 from coord.tools.status.report import StatusLine, command_line
@@ -54,9 +54,7 @@ async def _read_kazoo_queue(reader: ZnodeReader, path: str) -> list[StatusLine]:
     has_items = first or status.delayed or status.aside
     if not has_items and not await _was_drained(reader, path, names):
         return []
-    counts = f"{status.waiting} waiting, {status.held} held, {status.delayed} delayed"
-    counts += f", {counted(status.aside or 0, 'dead letter')}"
-    return [_queue_line(path, status, counts, command_line("queue", path))]
+    return [_queue_line(path, status, format_queue_counts(status), command_line("queue", path))]
 
 
 async def _was_drained(reader: ZnodeReader, path: str, names: Sequence[str]) -> bool:

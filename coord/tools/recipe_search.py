@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from itertools import filterfalse
 from typing import Final, Generic, Protocol, TypeVar
 
-from coord import Client, CoordError, GetChildren, GetData, NoAuth, Stat
+from coord import Client, CoordError, GetChildren, GetData, NoAuth, NoNode, Stat
 from coord.client.compound_operations import BATCH, read_many
 from coord.recipes.party.layout import is_of_lock_or_party
 from coord.recipes.queues.layout import is_delayed, is_entry
@@ -145,6 +145,12 @@ class RecipeSearch(Generic[F]):
         self._has_started = True
         beside = [(finder, self._root) for finder in self._finders if finder.has_siblings]
         return [*await self._read(beside), *await self._examine_root(), *await self._examine(listings)]
+
+    async def require_root(self, operation: str) -> None:
+        """Raise `NoNode` if the root does not exist. Call this only after a search without results, because a
+        semaphore in kazoo's layout can have waiters beside a path that has no znode."""
+        if not self.hidden and await self._reader.zk.exists(self._root) is None:
+            raise NoNode(path=self._root, operation=operation)
 
     async def complete(self, out: Output) -> list[F]:
         """Search the rest, with a progress bar for a large subtree. Return the recipes, sorted by path."""

@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from coord import Client, NoAuth, NoNode, Stat
+from coord import Client, NoAuth, Stat
 from coord.client.compound_operations import stat_many
 from coord.recipes.once.layout import LOCK as JOB_LOCK
 from coord.tools.command_io import Output
@@ -78,8 +78,8 @@ async def show_status(zk: Client, out: Output, path: str) -> None:
     lines = arrange(await search.complete(out), search.damaged)
     if not lines and path in search.hidden:
         raise NoAuth(path=path, operation="status")
-    if not lines and not search.hidden and await zk.exists(path) is None:
-        raise NoNode(path=path, operation="status")
+    if not lines:
+        await search.require_root("status")
     out(StatusReport(path, round(time.time() * 1000), lines, search.hidden))
 
 

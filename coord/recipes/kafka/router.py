@@ -88,7 +88,8 @@ class _Updater:
         self.ready.set()
 
     def _subtrees(self) -> dict[str, frozenset[str] | None]:
-        """Return the topics of each cache, by the path that it watches."""
+        """Return the topics of each cache, by the path that it watches. On Apache ZooKeeper before 3.9, the
+        client's other watches on a topic would end a cache's watch there, so one cache watches their root."""
         topics = self._router._topics
         if topics is None or not was_coord_server(self._zk):
             return {WATCHED_ROOT: topics}

@@ -60,10 +60,12 @@ class _CyclicBarrier:
         self._group = [record for record in records if record.seat]
         at_step = [member for member in self._group if member.stat.mzxid > step_zxid and not state.is_final]
         self._is_in_step = bool(at_step)
-        self._arrived = at_step or [record for record in records if not record.seat]
-        self._missing = self._group if self._arrived else []
         if at_step:
+            self._arrived = at_step
             self._missing = [member for member in self._group if member.stat.mzxid <= step_zxid]
+        else:  # Any candidates for the next group wait for the current group to leave.
+            self._arrived = [record for record in records if not record.seat]
+            self._missing = self._group if self._arrived else []
         self._owners: dict[str, str] = {}
 
     async def read_owners(self, zk: Client) -> None:

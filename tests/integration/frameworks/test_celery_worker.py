@@ -17,7 +17,7 @@ import json, pathlib, time
 from celery import Celery, signals
 from coord.blocking import LazyClient, with_lock_or_skip
 
-transport = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.05}
+transport = {"data_folder_in": "queue", "data_folder_out": "outbox", "polling_interval": 0.05}
 app = Celery("feeds", broker="filesystem://", broker_transport_options=transport)
 zk = LazyClient(HOSTS, timeout=4)
 
@@ -41,6 +41,7 @@ def record(retval, **_):
 @pytest.mark.slow
 def test_a_worker_skips_a_busy_task_and_reports_an_outage(coord_server, tmp_path):
     (tmp_path / "queue").mkdir()
+    (tmp_path / "outbox").mkdir()
     (tmp_path / "results").touch()
     (tmp_path / "hold-news").touch()
     (tmp_path / "feeds.py").write_text(APP.replace("HOSTS", repr(coord_server.connect_string)))
@@ -49,6 +50,9 @@ def test_a_worker_skips_a_busy_task_and_reports_an_outage(coord_server, tmp_path
 
     def send(feed):
         subprocess.run([*celery, "call", "refresh", f"--args={json.dumps([feed])}"], check=True, **options)
+        # Kombu creates the file before it writes the message, and a worker stops if it reads an empty one.
+        for message in (tmp_path / "outbox").glob("*.celery.msg"):
+            message.rename(tmp_path / "queue" / message.name)
 
     def results(count):
         wait_until(lambda: (tmp_path / "results").read_text().count("\n") >= count)

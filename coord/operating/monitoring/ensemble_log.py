@@ -195,8 +195,7 @@ class RoleLog:
             self._replica.totals.snap_count += sync_mode == "snap"
             self._replica.totals.diff_count += sync_mode != "snap"
             leader = role.leader
-            method = {"sync_method": sync_mode, "synchronised_by": sync_mode}  # the second name is released
-            log.info("following", extra=fields(leader=leader, epoch=epoch, zxid=zxid, **method))
+            log.info("following", extra=fields(leader=leader, epoch=epoch, zxid=zxid, sync_method=sync_mode))
 
 
 _LEAVE_REASONS: Final = {

@@ -107,7 +107,7 @@ async def test_an_election_can_be_followed_in_the_logs(ensemble: EnsembleProcess
         assert re.fullmatch(r"elected to lead round=\d+", said[new][-2])
         assert re.fullmatch(rf"leading epoch=\d+ zxid=0x[0-9a-f]+ members={members}", said[new][-1])
         assert re.fullmatch(rf"joining a leader leader={new} round=\d+", said[other][-2])
-        method = r"sync_method=(diff|trunc) synchronised_by=\2"
+        method = r"sync_method=(diff|trunc)"
         following = rf"following leader={new} epoch=(\d+) zxid=0x[0-9a-f]+ {method}"
         found = re.fullmatch(following, said[other][-1])
         assert found

@@ -92,7 +92,7 @@ def test_a_member_looks_joins_follows_and_loses_its_leader(caplog: pytest.LogCap
     assert watched.said() == [("joining a leader", {"leader": 3, "round": 1})]
     watched.peer.link_opened(watched.link)
     watched.receive(NewEpoch(1), NewLeader(1, 0), Commit(0))
-    following = {"leader": 3, "epoch": 1, "zxid": "0x0", "sync_method": "diff", "synchronised_by": "diff"}
+    following = {"leader": 3, "epoch": 1, "zxid": "0x0", "sync_method": "diff"}
     assert watched.said() == [("following", following)]
     watched.receive(Append(Proposal(1 << 32 | 1, 1 << 32 | 1, Member().log[0])), Commit(1 << 32 | 1))
     assert watched.said() == []
@@ -218,7 +218,6 @@ def test_the_sync_mode_is_logged(caplog: pytest.LogCaptureFixture) -> None:
             "epoch": 2,
             "zxid": f"0x{end - 1:x}",
             "sync_method": "trunc",
-            "synchronised_by": "trunc",
         },
     )
     assert counted(watched) == (1, 0)
@@ -236,7 +235,7 @@ def test_joins_by_a_snapshot_are_counted(caplog: pytest.LogCaptureFixture) -> No
     watched.peer.link_opened(watched.link)
     snapshot = Install(state.zxid, tuple(state.snapshot()))
     watched.receive(NewEpoch(2), snapshot, NewLeader(2, state.zxid), Commit(state.zxid))
-    assert watched.said()[-1][1]["synchronised_by"] == "snap"
+    assert watched.said()[-1][1]["sync_method"] == "snap"
     assert counted(watched) == (0, 1)
 
 

@@ -19,7 +19,7 @@ from typing import Any, Final
 from benchmarks.harness.servers import Implementation
 from benchmarks.harness.warm_up import COMPILER_SHARE_MAX
 from benchmarks.server.measure import FAILOVER, TLS
-from coord.server.disk.recovery import PEER_WAIT_MS
+from coord.server.startup.recovery import PEER_WAIT_MS
 
 Data = Mapping[str, Any]
 """The JSON output of one run of `benchmarks.server`."""

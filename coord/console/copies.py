@@ -44,7 +44,7 @@ from coord.tools.subtrees.walk import (
     read_batch,
     without_missing,
 )
-from coord.wire.paths import parent_of
+from coord.wire.paths import is_within, parent_of
 
 MOVED_MAX: Final = 200_000
 """The maximum number of znodes in one move, because their versions are kept in memory."""
@@ -128,12 +128,12 @@ async def delete_originals(zk: Client, fields: Fields, progress: Progress) -> No
 async def _check_paths(zk: Client, fields: Fields, *, may_exist: bool) -> None:
     path = get_str(fields, "path")
     target = get_str(fields, "to")
-    if _is_in_subtree(target, path):
+    if is_within(target, path):
         raise invalid_argument("to", f"a path outside {path}")
     await check_not_recreated(zk, path, get_zxid(fields, "czxid"))
     if await zk.exists(target) is None:
         return
-    if _is_in_subtree(path, target):  # one original could be taken for the copy of another
+    if is_within(path, target):  # one original could be taken for the copy of another
         raise NodeExists(path=target)
     if await zk.exists(path) is None:  # there is nothing to resume
         raise NoNode(path=path)
@@ -143,10 +143,6 @@ async def _check_paths(zk: Client, fields: Fields, *, may_exist: bool) -> None:
 
 def _target_exists_error(target: str) -> ApiError:
     return ApiError(409, "target_exists", f"{target} already exists")
-
-
-def _is_in_subtree(path: str, root: str) -> bool:
-    return f"{path}/".startswith(f"{root.rstrip('/')}/")
 
 
 async def _export_to_file(zk: Client, path: str, file: Path, progress: Progress, *, is_move: bool) -> None:

@@ -19,8 +19,7 @@ from coord.console.listings import PATHS_SHOWN, Listing, ephemerals_in
 from coord.internal.tasks import gather
 from coord.recipes import Kind
 from coord.recipes.base.contender_names import ambiguous_names, parse_contender, parse_contenders
-from coord.tools.lock_search import why_not_a_lock
-from coord.tools.lock_status import (
+from coord.tools.locks.contenders import (
     ContenderStatus,
     LockStatus,
     entry_names,
@@ -28,6 +27,7 @@ from coord.tools.lock_status import (
     lock_paths,
     ordered_queue,
 )
+from coord.tools.locks.search import why_not_a_lock
 from coord.tools.subtrees.walk import batches
 from coord.wire.paths import join, parent_of
 from coord.wire.records import in_hex

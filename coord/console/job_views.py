@@ -13,14 +13,14 @@ from coord.console.errors import ApiError
 from coord.console.recipe_views import stream_search
 from coord.console.streaming import Emit
 from coord.tools.hidden_paths import paths_json
-from coord.tools.job_listing import JOB_COMMANDS, JobLine, control_job, run_id, runs_at, skip_shown_run
-from coord.tools.recipe_search import RecipeSearch, ZnodeReader
-from coord.tools.scheduled_jobs import (
+from coord.tools.jobs.listing import JOB_COMMANDS, JobLine, control_job, run_id, runs_at, skip_shown_run
+from coord.tools.jobs.search import (
     JOBS,
     StoredJob,
     has_jobs_within,
     jobs_below,
 )
+from coord.tools.recipe_search import RecipeSearch, ZnodeReader
 
 
 async def find_timetables(zk: Client, query: Mapping[str, Any], emit: Emit) -> None:

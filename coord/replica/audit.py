@@ -22,11 +22,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from coord.errors import ErrorCode, ProtocolError
 from coord.internal.logs import one_line
-from coord.state.tree import CONFIG
 from coord.state.writes import Change
 from coord.wire.implicit_parents import unpack_parents
 from coord.wire.jute import pack_int
 from coord.wire.log_entry import Identities, Request
+from coord.wire.paths import CONFIG
 from coord.wire.records import (
     ACL,
     MULTI_WRITE_OPS,

@@ -16,9 +16,9 @@ from coord.internal.logs import fields
 from coord.limits import RAISED_TOKEN_MAX
 from coord.replica.clients.session_tracker import avoid_session_ids, epoch_in_session_id
 from coord.state.machine import Machine
-from coord.state.tree import CONFIG
 from coord.wire.jute import pack_int
 from coord.wire.log_entry import Batch, Identities
+from coord.wire.paths import CONFIG
 from coord.wire.records import Op, Perms, RaiseTokensRequest
 from coord.zab.history import epoch_of
 from coord.zab.peer import Peer

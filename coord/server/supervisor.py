@@ -33,12 +33,12 @@ from coord.internal.tasks import leaf_exceptions
 from coord.replica.log_throttle import NEVER, LogThrottle
 from coord.server.backoff import Backoff
 from coord.server.disk.free_space import free_bytes, reclaim_space
-from coord.server.disk.log_volume import LogVolumeWaiter
 from coord.server.disk.received_chunks import SnapshotSaved
-from coord.server.disk.saved_membership import NewerMembership
 from coord.server.environment import Environment
 from coord.server.garbage_collector import collect_everything, tuned_collector
 from coord.server.server import Server, ServerHooks
+from coord.server.startup.log_volume import LogVolumeWaiter
+from coord.server.startup.saved_membership import NewerMembership
 from coord.server.threads import in_thread
 from coord.storage.files import (
     SYNC_CHUNK_BYTES,

@@ -17,7 +17,7 @@ from coord.state.recent_changes import PackedBatch
 from coord.state.steps import ReadSteps
 from coord.state.tree import Tree
 from coord.wire.cache_resumption import MissedChanges
-from coord.wire.paths import ROOT
+from coord.wire.paths import is_within
 from coord.wire.records import EventType, Perms
 
 ACL_CHANGED: Final = EventType.DATA_WATCH_REMOVED
@@ -41,10 +41,6 @@ _PERMISSION_COST: Final = 0.2  # checking an ACL that is in use
 _DECODED_BYTE_COST: Final = 0.03  # decoding and checking any other ACL
 _PIECE_COST: Final = 5  # of the changes that are filtered between two comparisons
 _SCAN_STEP_COST: Final = STEP_COST // 5
-
-
-def is_within(path: str, root: str) -> bool:
-    return path.startswith(root) and (root in (ROOT, path) or path[len(root)] == "/")
 
 
 class RereadCost:

@@ -13,12 +13,11 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from coord.state.path_index import PathIndex
+from coord.wire.paths import QUOTA, SYSTEM, is_within
 
 if TYPE_CHECKING:
     from coord.state.node import Node
 
-_BUILT_IN: Final = "/zookeeper"
-QUOTA: Final = "/zookeeper/quota"
 LIMITS: Final = "/zookeeper_limits"
 STATS: Final = "/zookeeper_stats"
 
@@ -113,8 +112,7 @@ def quota_target(path: str) -> str | None:
     if not (path.endswith(LIMITS) and path.startswith(QUOTA + "/")):
         return None
     limited = path[len(QUOTA) : -len(LIMITS)]
-    is_built_in = limited == _BUILT_IN or limited.startswith(_BUILT_IN + "/")
-    return None if is_built_in else limited or None
+    return None if is_within(limited, SYSTEM) else limited or None
 
 
 def update_usage(quotas: Quotas, path: str, znodes: int, size: int) -> None:

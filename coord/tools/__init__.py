@@ -6,8 +6,6 @@ connection string, and reports to an `Output`. Start with `command_io`, which de
 - `subtrees` lists, deletes, exports and imports subtrees.
 - `server_queries` and `server_table` report the status of servers.
 - `recipe_search` finds recipes, and `status` has a line for each.
-- `lock_listing`, `lock_search`, `lock_status` and `brokers` report the state of locks and brokers.
-- `scheduled_jobs` reads jobs, and `job_listing` describes and controls them.
-- `lock_release` frees a stuck lock, and `apscheduler_removal` deletes the znodes of a job.
+- `locks` lists and releases locks, `jobs` lists and controls scheduled jobs, and `brokers` lists brokers.
 - `formats` has zkCli's text formats, and `tls` has the TLS settings of the running command.
 """

@@ -74,3 +74,10 @@ def printable(text: str) -> str:
 
 def _java_time(milliseconds: int) -> str:
     return local_datetime(milliseconds).strftime("%a %b %d %H:%M:%S %Z %Y")
+
+
+def first_of(items: Iterable[object], shown: int) -> str:
+    """Name the first `shown` different items, and count the rest."""
+    different = list(dict.fromkeys(map(str, items)))
+    more = f" and {len(different) - shown} more" if len(different) > shown else ""
+    return ", ".join(different[:shown]) + more

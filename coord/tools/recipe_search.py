@@ -24,7 +24,7 @@ from coord.tools.command_io import Output
 from coord.tools.hidden_paths import topmost
 from coord.tools.subtrees.search_walk import SearchWalk
 from coord.tools.subtrees.walk import for_each
-from coord.wire.paths import ancestors_of, is_valid_name, join, parent_of
+from coord.wire.paths import ancestors_of, is_valid_name, is_within, join, parent_of
 
 SAMPLE_SIZE: Final = 20
 """How many children of a znode are read to find the recipes that only their data identifies."""
@@ -243,11 +243,6 @@ class RecipeSearch(Generic[F]):
 
     def _is_related(self, path: str) -> bool:
         return is_within(path, self._root) or is_within(self._root, path)
-
-
-def is_within(path: str, root: str) -> bool:
-    """Whether `path` is `root` or one of its descendants."""
-    return path == root or path.startswith(join(root, ""))
 
 
 async def first_names(zk: Client, path: str) -> list[str]:

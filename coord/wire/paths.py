@@ -14,6 +14,11 @@ from typing import Final
 from coord.internal.patterns import repeated
 
 ROOT: Final = "/"
+SYSTEM: Final = "/zookeeper"
+QUOTA: Final = "/zookeeper/quota"
+CONFIG: Final = "/zookeeper/config"
+BUILT_IN: Final = frozenset({ROOT, SYSTEM, QUOTA, CONFIG})
+"""The znodes that every server has, and refuses to delete."""
 
 _CHARACTERS: Final = "\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff"
 _FORBIDDEN: Final = f"[{_CHARACTERS}]"  # compiled lazily, because that takes 4 ms
@@ -62,6 +67,11 @@ def parent_of(path: str) -> str:
 
 def join(parent: str, name: str) -> str:
     return f"/{name}" if parent == ROOT else f"{parent}/{name}"
+
+
+def is_within(path: str, root: str) -> bool:
+    """Whether `path` is `root` or one of its descendants."""
+    return path.startswith(root) and (root in (ROOT, path) or path[len(root)] == "/")
 
 
 def ancestors_of(path: str) -> Iterator[str]:

@@ -26,7 +26,7 @@ from coord.recipes.queues.layout import (
 )
 from coord.tools.command_io import Output
 from coord.tools.formats import counted
-from coord.tools.lock_status import entry_names
+from coord.tools.locks.contenders import entry_names
 from coord.tools.results import Note, Outcome
 from coord.wire.records import in_hex
 

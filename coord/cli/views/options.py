@@ -15,8 +15,8 @@ from coord.cli.command_line import TargetOption, cli, path_argument, wants_json
 from coord.cli.completion import complete_path
 from coord.cli.job import Job, long_running, stream, with_client, with_servers, writing
 from coord.cli.views.watch import watch_subtree
-from coord.tools import lock_listing, lock_release
 from coord.tools.brokers import list_brokers
+from coord.tools.locks import listing, release
 from coord.tools.server_table import SORT_KEYS
 from coord.tools.status.command import show_status
 
@@ -58,7 +58,7 @@ def locks(path: str, watch: bool) -> Job:
     The search skips subtrees that you may not read, and --watch shows only the lock at PATH. The exit code is
     1 if PATH itself has no holder, even if locks below it are held.
     """
-    job = with_client(lock_listing.locks, path, watch=watch)
+    job = with_client(listing.locks, path, watch=watch)
     return stream(job) if watch else long_running(job)
 
 
@@ -95,8 +95,8 @@ def unlock(path: str, force: bool, session_id: int | None) -> Job:
 
     The exit code is 1 if a holder has kept the lock, or if there was no holder.
     """
-    release = lock_release.force_unlock if force else lock_release.unlock
-    return writing(with_client(release, path, session_id=session_id))
+    command = release.force_unlock if force else release.unlock
+    return writing(with_client(command, path, session_id=session_id))
 
 
 @cli.command()
@@ -107,7 +107,7 @@ def leader(path: str, watch: bool) -> Job:
 
     The exit code is 1 if there is no leader.
     """
-    job = with_client(lock_listing.leader, path, watch=watch)
+    job = with_client(listing.leader, path, watch=watch)
     return stream(job) if watch else job
 
 

@@ -16,9 +16,9 @@ from typing import Any, Final
 from coord import BadArguments, Client, NoAuth, NodeExists, NoNode
 from coord.tools.command_io import Output
 from coord.tools.results import Note
+from coord.wire.paths import QUOTA, SYSTEM, is_within
 from coord.wire.records import QuickDataclass
 
-ROOT: Final = "/zookeeper/quota"
 LIMITS: Final = "zookeeper_limits"  # this and `STATS` are znode names
 STATS: Final = "zookeeper_stats"
 UNLIMITED: Final = -1
@@ -78,11 +78,11 @@ async def set_quota(zk: Client, out: Output, path: str, limits: Quota) -> None:
     if await zk.exists(path) is None:
         raise NoNode(path=path, operation="setquota")
     await _reject_nesting(zk, path)
-    limits_path = f"{ROOT}{path}/{LIMITS}"
+    limits_path = f"{QUOTA}{path}/{LIMITS}"
     with _explaining_errors(path, "setquota"):
         try:
             await zk.create(limits_path, limits.encode(), make_parents=True)
-            await zk.create(f"{ROOT}{path}/{STATS}", b"count=0,bytes=0")
+            await zk.create(f"{QUOTA}{path}/{STATS}", b"count=0,bytes=0")
         except NodeExists:
             data, stat = await zk.get(limits_path)
             await zk.set(limits_path, Quota.parse(data).updated(limits).encode(), version=stat.version)
@@ -95,7 +95,7 @@ async def set_quota(zk: Client, out: Output, path: str, limits: Quota) -> None:
 async def list_quota(zk: Client, out: Output, path: str) -> None:
     _check_quota_path(zk, path)
     try:
-        data, _ = await zk.get(f"{ROOT}{path}/{LIMITS}")
+        data, _ = await zk.get(f"{QUOTA}{path}/{LIMITS}")
     except NoNode:
         raise NoNode("the path has no quota", path=path, operation="listquota") from None
     out(QuotaResult(path, Quota.parse(data), await _read_usage(zk, path)))
@@ -104,12 +104,12 @@ async def list_quota(zk: Client, out: Output, path: str) -> None:
 async def delete_quota(zk: Client, out: Output, path: str, removed: Quota) -> None:
     """Remove the limits that are set in `removed`, or the whole quota if none is set."""
     _check_quota_path(zk, path)
-    quota_path = f"{ROOT}{path}"
+    quota_path = f"{QUOTA}{path}"
     with _explaining_errors(path, "delquota"):
         if removed == Quota():
             for name in (LIMITS, STATS):
                 await zk.delete(f"{quota_path}/{name}")
-            while quota_path != ROOT and not await zk.children(quota_path):
+            while quota_path != QUOTA and not await zk.children(quota_path):
                 await zk.delete(quota_path)
                 quota_path = quota_path.rpartition("/")[0]
         else:
@@ -137,7 +137,7 @@ def _explaining_errors(path: str, operation: str) -> Iterator[None]:
 def _check_quota_path(zk: Client, path: str) -> None:
     if zk.chroot:
         raise BadArguments("quotas require full paths: remove the chroot from --server", path=path)
-    if path == "/" or f"{path}/".startswith("/zookeeper/"):
+    if path == "/" or is_within(path, SYSTEM):
         raise BadArguments("quotas cannot be set on / or /zookeeper", path=path)
 
 
@@ -146,21 +146,21 @@ async def _reject_nesting(zk: Client, path: str) -> None:
     the deeper one."""
     ancestor = path
     while ancestor := ancestor.rpartition("/")[0]:
-        if await zk.exists(f"{ROOT}{ancestor}/{LIMITS}") is not None:
+        if await zk.exists(f"{QUOTA}{ancestor}/{LIMITS}") is not None:
             raise BadArguments(
                 f"quotas cannot be nested: the ancestor {ancestor} already has one",
                 path=path,
                 operation="setquota",
             )
-    stack = [f"{ROOT}{path}"]
+    stack = [f"{QUOTA}{path}"]
     while stack:
         quota_path = stack.pop()
         try:
             children = await zk.children(quota_path)
         except NoNode:
             continue
-        if LIMITS in children and quota_path != f"{ROOT}{path}":
-            inner = quota_path.removeprefix(ROOT)
+        if LIMITS in children and quota_path != f"{QUOTA}{path}":
+            inner = quota_path.removeprefix(QUOTA)
             raise BadArguments(
                 f"quotas cannot be nested: the descendant {inner} already has one",
                 path=path,
@@ -170,5 +170,5 @@ async def _reject_nesting(zk: Client, path: str) -> None:
 
 
 async def _read_usage(zk: Client, path: str) -> Quota:
-    data, _ = await zk.get(f"{ROOT}{path}/{STATS}")
+    data, _ = await zk.get(f"{QUOTA}{path}/{STATS}")
     return Quota.parse(data)

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from coord.errors import BadArguments
 from coord.internal.api.values import Duration, check_flag, checked_seconds, optional_seconds
 from coord.limits import TTL_MS_MAX
-from coord.wire.paths import has_supplementary_character, is_valid, validation_error
+from coord.wire.paths import has_supplementary_character, is_valid, is_within, validation_error
 from coord.wire.records import (
     ACL,
     ANYONE,
@@ -84,7 +84,7 @@ class Chroot:
 
     def to_client_path(self, path: str) -> str:
         """Remove the chroot. A path outside of the chroot is returned unchanged."""
-        if not self.path or not (path == self.path or path.startswith(self.path + "/")):
+        if not self.path or not is_within(path, self.path):
             return path
         return path[len(self.path) :] or "/"
 

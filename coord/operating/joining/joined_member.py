@@ -45,9 +45,9 @@ from coord.operating.joining.reconcile import Reconciler
 from coord.operating.joining.startup import MemberStartup, read_membership
 from coord.operating.joining.stateful_set import surplus_members
 from coord.operating.joining.stopped_port import report_stop
-from coord.server.disk.log_volume import LogVolumeWaiter
 from coord.server.environment import Environment
 from coord.server.server import ServerHooks
+from coord.server.startup.log_volume import LogVolumeWaiter
 from coord.server.supervisor import Supervisor
 from coord.storage.files import StorageFailed
 from coord.storage.metadata_files import COORD_DIR

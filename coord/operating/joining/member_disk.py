@@ -23,10 +23,10 @@ from coord.errors import ConfigError, CoordError, NodeExists, NoNode
 from coord.replica.members.deployment import Addresses
 from coord.replica.members.divergence import how_to_compare
 from coord.replica.members.peer_info import DISK_RECORDS
-from coord.server.disk.disk_owner import claim_disk, lock_directories, write_owner_files
-from coord.server.disk.former_addresses import FORMER, load_former, save_former
-from coord.server.disk.recovering_voter import INITIALIZE, has_initialize_file, recorded_vote_loss
-from coord.server.disk.saved_membership import parse_members_file
+from coord.server.startup.disk_owner import claim_disk, lock_directories, write_owner_files
+from coord.server.startup.former_addresses import FORMER, load_former, save_former
+from coord.server.startup.recovering_voter import INITIALIZE, has_initialize_file, recorded_vote_loss
+from coord.server.startup.saved_membership import parse_members_file
 from coord.storage import metadata_files
 from coord.storage.files import StorageDamaged, delete_files, has_data, replace_durably, wrap_os_errors
 from coord.storage.metadata_files import COORD_DIR, Owner

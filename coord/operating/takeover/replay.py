@@ -26,7 +26,7 @@ from coord.state.acl import OPEN_UNSAFE
 from coord.state.machine import Machine
 from coord.state.quotas import is_usage_znode
 from coord.state.snapshot_codec import TreeLoader
-from coord.state.tree import BUILT_IN, CONFIG, Tree
+from coord.state.tree import Tree
 from coord.storage.zookeeper.snapshot import OPEN_ACL_ID, Snapshot
 from coord.storage.zookeeper.transaction_log import (
     ERROR,
@@ -40,7 +40,7 @@ from coord.storage.zookeeper.transaction_log import (
     SetData,
     changes_in,
 )
-from coord.wire.paths import ROOT, parent_of
+from coord.wire.paths import BUILT_IN, CONFIG, ROOT, parent_of
 from coord.wire.records import ACL
 from coord.zab.history import epoch_of
 

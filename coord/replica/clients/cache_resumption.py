@@ -12,8 +12,7 @@ from typing import Any, Final
 from coord.errors import ErrorCode, ProtocolError
 from coord.replica.clients.context import ConnectionContext
 from coord.replica.clients.watch_events import NO_ZXID, pack_event, send_acl_notices
-from coord.state.missed_changes import ACL_CHANGED, SHORT_SCAN_COST, RereadCost, find_changes, is_within
-from coord.state.quotas import QUOTA
+from coord.state.missed_changes import ACL_CHANGED, SHORT_SCAN_COST, RereadCost, find_changes
 from coord.state.reads import READS, Caller
 from coord.state.refused import Refused
 from coord.state.steps import ReadSteps
@@ -27,6 +26,7 @@ from coord.wire.cache_resumption import (
     plain_add_watch_length,
 )
 from coord.wire.log_entry import Identities
+from coord.wire.paths import QUOTA, is_within
 from coord.wire.records import AddWatchMode, AddWatchRequest, Op, PathRequest
 from coord.zab.history import epoch_of
 

@@ -16,7 +16,7 @@ from weakref import finalize
 
 from coord.errors import ProtocolError
 from coord.limits import ZNODE_BYTES
-from coord.server.disk.spare_memory import SpareMemory
+from coord.server.spare_memory import SpareMemory
 from coord.state.snapshot_codec import SnapshotScanner, count_rows
 from coord.storage import snapshots
 from coord.storage.files import RestartRequired

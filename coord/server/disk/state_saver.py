@@ -16,8 +16,8 @@ import trio
 from coord.errors import CoordError
 from coord.replica.replica import Replica
 from coord.server.disk.background_process import require_spare_descriptors
-from coord.server.disk.spare_memory import SpareMemory
 from coord.server.disk.writer import Disk
+from coord.server.spare_memory import SpareMemory
 from coord.server.threads import in_thread
 from coord.state.frozen_state import FrozenState
 from coord.storage.snapshots import SnapshotWriter

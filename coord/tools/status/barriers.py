@@ -12,10 +12,11 @@ from coord.recipes.base.participants import is_coord_member, member_name
 from coord.recipes.cyclic_barrier import layout as cyclic
 from coord.recipes.double_barrier import READY
 from coord.recipes.errors import BadRecord
-from coord.tools.lock_search import is_participant_name, read_ephemeral_children
-from coord.tools.lock_status import ContenderStatus, participant_json
+from coord.tools.formats import first_of
+from coord.tools.locks.contenders import ContenderStatus, participant_json
+from coord.tools.locks.search import is_participant_name, read_ephemeral_children
 from coord.tools.recipe_search import Finder, ZnodeReader
-from coord.tools.status.report import StatusLine, command_line, first_of, shortened
+from coord.tools.status.report import StatusLine, command_line, shortened
 from coord.wire.paths import join
 
 MEMBERS_SHOWN: Final = 3
@@ -105,7 +106,7 @@ class _CyclicBarrier:
         return "idle", [progress]
 
     def _names(self, members: Records) -> str:
-        return first_of(list(map(self._name, members)), MEMBERS_SHOWN)
+        return first_of(map(self._name, members), MEMBERS_SHOWN)
 
     def _name(self, member: cyclic.MemberRecord) -> str:
         """A member without data is named by its seat, because one process can have several."""
@@ -143,7 +144,7 @@ async def _read_double_barrier(reader: ZnodeReader, path: str) -> list[StatusLin
 
 def _double_line(path: str, members: Members, parent: Stat, ready: Stat | None) -> StatusLine:
     """A member that has finished deletes its znode, and waits for the others."""
-    names = first_of(list(map(_describe_participant, members)), MEMBERS_SHOWN)
+    names = first_of(map(_describe_participant, members), MEMBERS_SHOWN)
     has_one_left = ready is not None and parent.pzxid > ready.mzxid
     if ready is None:
         state = "waiting"

@@ -13,10 +13,10 @@ from coord.recipes import BrokerRegistry, ClusterReport
 from coord.recipes.kafka.admin.inspection import Inspector
 from coord.recipes.kafka.records import BROKERS, CONTROLLER, CONTROLLER_EPOCH, TOPICS
 from coord.tools.brokers import is_degraded, read_controller_epoch
-from coord.tools.formats import counted
-from coord.tools.lock_search import read_ephemeral_children
+from coord.tools.formats import counted, first_of
+from coord.tools.locks.search import read_ephemeral_children
 from coord.tools.recipe_search import Finder, ZnodeReader
-from coord.tools.status.report import StatusLine, command_line, first_of
+from coord.tools.status.report import StatusLine, command_line
 from coord.wire.paths import parent_of
 
 CLUSTER: Final = "broker cluster"
@@ -103,7 +103,7 @@ def _faults(report: ClusterReport, live: frozenset[int]) -> list[str]:
 
 
 def _first_names(subjects: Sequence[object]) -> str:
-    return first_of(list(map(str, subjects)), NAMES_SHOWN)
+    return first_of(subjects, NAMES_SHOWN)
 
 
 async def _describe_controller(zk: Client, path: str, broker: int) -> tuple[str, dict[str, Any]]:

@@ -12,23 +12,19 @@ from coord import Client, NoAuth, Stat
 from coord.client.compound_operations import stat_many
 from coord.recipes.once.layout import LOCK as JOB_LOCK
 from coord.tools.command_io import Output
-from coord.tools.lock_status import OtherUse
-from coord.tools.recipe_search import (
-    NEARBY_SIZE,
-    RecipeSearch,
-    first_names,
-    is_within,
-    sample_of,
-)
-from coord.tools.scheduled_jobs import CELERY, has_jobs_within
+from coord.tools.jobs.search import CELERY, has_jobs_within
+from coord.tools.locks.contenders import OtherUse
+from coord.tools.recipe_search import NEARBY_SIZE, RecipeSearch, first_names, sample_of
 from coord.tools.status.barriers import CYCLIC_BARRIERS, DOUBLE_BARRIERS
 from coord.tools.status.clusters import CLUSTER_LINES, CLUSTER_NAMES
 from coord.tools.status.groups import PARTIES, SERVICES
 from coord.tools.status.jobs import JOB, JOB_LINES, SINGLE_JOB_LINES
-from coord.tools.status.locks import LEASES, LOCK, LOCK_LINES, RATE_LIMITERS
+from coord.tools.status.leases import LEASES
+from coord.tools.status.locks import LOCK, LOCK_LINES
 from coord.tools.status.queues import CURATOR_QUEUES, KAZOO_QUEUES, LOCK_PATHS
+from coord.tools.status.rate_limiters import RATE_LIMITERS
 from coord.tools.status.report import RANKED_STATES, StatusLine, StatusReport, command_line
-from coord.wire.paths import join, parent_of
+from coord.wire.paths import is_within, join, parent_of
 
 _COMMON_FINDERS: Final = (
     *(LEASES, RATE_LIMITERS, CYCLIC_BARRIERS, DOUBLE_BARRIERS),

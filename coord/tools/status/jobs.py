@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from coord.tools.job_listing import JobLine
+from coord.tools.jobs.listing import JobLine
+from coord.tools.jobs.search import JOBS, ONCE, SINGLE_JOBS, StoredJob
 from coord.tools.recipe_search import Finder, ZnodeReader
-from coord.tools.scheduled_jobs import JOBS, ONCE, SINGLE_JOBS, StoredJob
 from coord.tools.status.report import StatusLine, command_line
 
 JOB: Final = "job"

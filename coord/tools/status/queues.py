@@ -22,7 +22,7 @@ from coord.recipes.queues.layout import (
 )
 from coord.recipes.queues.status import children_of, read_status
 from coord.tools.formats import counted, format_queue_counts
-from coord.tools.lock_status import curator_queue_command
+from coord.tools.locks.contenders import curator_queue_command
 from coord.tools.recipe_search import SAMPLE_SIZE, Finder, ZnodeReader
 from coord.tools.status.report import StatusLine, command_line
 from coord.wire.paths import join, parent_of

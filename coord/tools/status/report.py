@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from coord.tools.formats import printable
-from coord.tools.lock_status import ContenderStatus
+from coord.tools.formats import counted, first_of, printable
+from coord.tools.locks.contenders import ContenderStatus
 
 FAULT_STATES: Final = ("failed", "abandoned", "not served")
 """A healthy system has no line with one of these states."""
@@ -93,13 +93,11 @@ def command_line(*words: str) -> str:
 
 def describe_clients(clients: Sequence[ContenderStatus], shown: int) -> str:
     """Describe the first `shown` different clients, and count the rest."""
-    return first_of([shortened(client.description) for client in clients], shown)
+    return first_of((shortened(client.description) for client in clients), shown)
 
 
-def first_of(texts: Sequence[str], shown: int) -> str:
-    different = list(dict.fromkeys(texts))
-    more = f" and {len(different) - shown} more" if len(different) > shown else ""
-    return ", ".join(different[:shown]) + more
+def permits(count: int, limit: int | None) -> str:
+    return counted(count, "permit") if limit is None else f"{count} of {counted(limit, 'permit')}"
 
 
 def shortened(text: str) -> str:

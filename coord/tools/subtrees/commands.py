@@ -15,8 +15,8 @@ from coord import BadArguments, Client, ConnectionLost, NoNode, NotEmpty, Reques
 from coord.client.retry import idempotent
 from coord.tools.command_io import Output
 from coord.tools.results import PathResult
-from coord.tools.server_queries import CONFIG_PATH
 from coord.tools.subtrees.walk import BATCH_SIZE, Pipeline, Walk, batches
+from coord.wire.paths import BUILT_IN, ROOT
 
 
 async def list_all(zk: Client, out: Output, path: str) -> None:
@@ -47,8 +47,8 @@ async def delete_all(zk: Client, out: Output, path: str, *, batch: int = BATCH_S
 
 def is_built_in(zk: Client, path: str) -> bool:
     """Whether the znode is one that every server has, and refuses to delete."""
-    server_path = (zk.chroot + path).removesuffix("/")
-    return server_path in ("", "/zookeeper", "/zookeeper/quota", CONFIG_PATH)
+    server_path = (zk.chroot + path).removesuffix("/") or ROOT
+    return server_path in BUILT_IN
 
 
 def check_deletable(zk: Client, path: str, operation: str) -> None:

@@ -18,10 +18,9 @@ from coord.limits import TTL_MS_MAX
 from coord.tools.subtrees.export_format import Writer, Znode
 from coord.tools.subtrees.sequence_counters import mark_sequential
 from coord.tools.subtrees.walk import Walk, batches_to_read, for_each, get_acls, read_batch, without_missing
-from coord.wire.paths import parent_of
+from coord.wire.paths import SYSTEM, is_within, parent_of
 from coord.wire.records import CONTAINER_OWNER, TTL_OWNER
 
-SYSTEM: Final = "/zookeeper"
 CHUNK_BYTES: Final = 64 * 1024
 HIDDEN_HASH: Final = "x"
 """What servers send in place of a password hash to clients that may not change the ACL (ZOOKEEPER-1392)."""
@@ -95,7 +94,7 @@ class Exporter:
 
     def _is_exported(self, path: str, root: str) -> bool:
         chroot = self._zk.chroot
-        return not _is_system(chroot + path) or _is_system(chroot + root)
+        return not is_within(chroot + path, SYSTEM) or is_within(chroot + root, SYSTEM)
 
     async def _read(self, acls: _Acls, paths: Sequence[str]) -> dict[str, _State]:
         """Read the data of the znodes that still exist, and pair it with `acls` unless those are outdated."""
@@ -144,10 +143,6 @@ def _or_raise(result: tuple[Any, Stat] | CoordError) -> tuple[Any, Stat]:
 
 def _has_same_acl(stat: Stat, other: Stat) -> bool:
     return (stat.czxid, stat.aversion) == (other.czxid, other.aversion)
-
-
-def _is_system(server_path: str) -> bool:
-    return f"{server_path}/".startswith(f"{SYSTEM}/")
 
 
 def is_hidden(entry: ACL) -> bool:

@@ -10,7 +10,7 @@ import trio
 import coord
 from coord.recipes.rates.layout import decode_log
 from coord.testing import embedded_server
-from coord.tools.lock_listing import locks
+from coord.tools.locks.listing import locks
 from coord.tools.status.command import show_status
 from recipes import RateLimiter
 from tests.integration.cli.recorder import Recorder

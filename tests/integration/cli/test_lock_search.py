@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from coord import CREATOR_ACL, Client
-from coord.tools.lock_listing import locks
+from coord.tools.locks.listing import locks
 from coord.tools.results import Note
 from coord.tools.subtrees.search_walk import SearchWalk
 from coord.wire.records import in_hex

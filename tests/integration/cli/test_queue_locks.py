@@ -11,8 +11,8 @@ import pytest
 from coord import Client
 from coord.console.errors import ApiError
 from coord.console.recipe_views import read_lock, release_lock
-from coord.tools.lock_listing import locks
-from coord.tools.lock_release import CannotUnlock, force_unlock, unlock
+from coord.tools.locks.listing import locks
+from coord.tools.locks.release import CannotUnlock, force_unlock, unlock
 from recipes import CURATOR, KAZOO, Layout, Queue
 from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.test_lock_search import GUID, listing

@@ -12,5 +12,5 @@ from tests.support.waiting import WAIT_SECONDS
 
 @pytest.mark.slow
 def test_listing_jobs_needs_no_framework() -> None:
-    code = "import sys, coord.tools.job_listing; assert not {'celery', 'apscheduler'} & {*sys.modules}"
+    code = "import sys, coord.tools.jobs.listing; assert not {'celery', 'apscheduler'} & {*sys.modules}"
     subprocess.run([sys.executable, "-c", code], check=True, timeout=WAIT_SECONDS)

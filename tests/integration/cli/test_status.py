@@ -20,9 +20,9 @@ from coord import CREATOR_ACL, NoNode
 from coord.recipes.timetables.layout import Command, Cursor, JobState, RunRecord
 from coord.testing import embedded_server
 from coord.tools.brokers import list_brokers
-from coord.tools.job_listing import jobs
-from coord.tools.lock_listing import leader, locks
-from coord.tools.lock_release import CannotUnlock, force_unlock
+from coord.tools.jobs.listing import jobs
+from coord.tools.locks.listing import leader, locks
+from coord.tools.locks.release import CannotUnlock, force_unlock
 from coord.tools.status.command import show_status
 from coord.wire.records import in_hex
 from recipes import (

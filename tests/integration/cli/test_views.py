@@ -26,8 +26,8 @@ from coord.client.connection.hosts import Host
 from coord.client.watching import EVENTS_MAX
 from coord.testing import embedded_server
 from coord.tools.brokers import list_brokers
-from coord.tools.lock_listing import leader, locks
-from coord.tools.lock_status import LockStatus
+from coord.tools.locks.contenders import LockStatus
+from coord.tools.locks.listing import leader, locks
 from coord.tools.server_table import Overview, Rates, Sample
 from coord.wire.server_status import UNREACHABLE, ServerStatus
 from recipes import (

@@ -20,7 +20,7 @@ PRELUDE = """
 import os, shutil, subprocess, sys
 from pathlib import Path
 from coord.config.loading import load_config
-from coord.server.disk.recovery import recover
+from coord.server.startup.recovery import recover
 
 record = Path("zoo.cfg.members.mount")
 

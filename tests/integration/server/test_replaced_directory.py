@@ -14,7 +14,7 @@ from coord import blocking
 from coord.__main__ import main
 from coord.config import Config
 from coord.server.disk.background_process import ProcessFailed, run_module
-from coord.server.disk.recovery import recover
+from coord.server.startup.recovery import recover
 from coord.state.machine import Machine
 from coord.storage import snapshots
 from coord.storage.damaged_log import FilesMissing

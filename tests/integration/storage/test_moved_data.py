@@ -14,9 +14,9 @@ import coord
 from coord.__main__ import main
 from coord.config import Config
 from coord.config.loading import load_config
-from coord.server.disk.disk_owner import WrongDisk
-from coord.server.disk.log_volume import LogVolumeMissing
-from coord.server.disk.recovery import recover
+from coord.server.startup.disk_owner import WrongDisk
+from coord.server.startup.log_volume import LogVolumeMissing
+from coord.server.startup.recovery import recover
 from coord.storage.damaged_log import FilesMissing
 from coord.testing import embedded_ensemble, embedded_server
 from tests.support.syncs import replace_syncs

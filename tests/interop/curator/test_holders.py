@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 import trio
 
-from coord.tools.lock_listing import locks
-from coord.tools.lock_release import CannotUnlock, find_holders, force_unlock
+from coord.tools.locks.listing import locks
+from coord.tools.locks.release import CannotUnlock, find_holders, force_unlock
 from recipes import CURATOR, Semaphore
 from tests.integration.cli.recorder import Recorder
 from tests.integration.cli.status_lines import only_line

@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from coord import Client
-from coord.tools.lock_release import force_unlock, unlock
+from coord.tools.locks.release import force_unlock, unlock
 from tests.integration.cli.recorder import Recorder
 from tests.interop.curator.driver import Curator, CuratorClient, needs_curator, until_waiting
 from tests.support.waiting import time_limit

@@ -21,7 +21,7 @@ LOWERED_LIMITS: Final = {
     "coord.replica.members.digest_check.DIGESTS_MAX": 2,
     "coord.replica.members.digest_check.FINGERPRINTS_MAX": 2,
     "coord.replica.replica.QUANTILE_WINDOW_MS": 30_000,
-    "coord.server.disk.recovery.RECENT_BYTES_MAX": 200,
+    "coord.server.startup.recovery.RECENT_BYTES_MAX": 200,
     "coord.server.log_ages._PRECISION": 0.001,
     "coord.server.log_ages._THINNING_MIN": 4,
     "coord.state.acl._RAW_LISTS_MAX": 5,

@@ -13,7 +13,7 @@ from coord.errors import CoordError
 from coord.operating.backups.archive_reader import find_files, replay
 from coord.operating.takeover.coord_files import StagedDirectories, is_already_taken_over, new_token
 from coord.operating.takeover.zookeeper_files import open_history, read_state
-from coord.server.disk.recovery import recover
+from coord.server.startup.recovery import recover
 from coord.storage import snapshots
 from coord.storage.log import Log
 from coord.storage.unfinished import CommandInterrupted

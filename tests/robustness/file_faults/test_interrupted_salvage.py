@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from coord.__main__ import main
-from coord.server.disk.log_volume import LogVolumeMissing
-from coord.server.disk.recovery import recover
+from coord.server.startup.log_volume import LogVolumeMissing
+from coord.server.startup.recovery import recover
 from coord.storage.unfinished import is_unfinished
 from tests.robustness.file_faults.children import linux_only, run
 from tests.robustness.file_faults.hosts import Host, contents_of

@@ -13,10 +13,10 @@ from coord.replica.audit import Audit
 from coord.replica.clients.connection import Connection
 from coord.replica.iteration import run_iteration
 from coord.replica.replica import Replica
-from coord.server.disk.recovery import _create_peer
 from coord.server.disk.writer import MemoryDisk
 from coord.server.log_ages import LogAges
 from coord.server.server import _begin_sasl
+from coord.server.startup.recovery import _create_peer
 from coord.server.znode_expiry import ZnodeExpiry
 from coord.state.machine import Machine
 from coord.state.refused import Refused

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import coord
-from coord.tools import job_listing
+from coord.tools.jobs import listing
 from tests.robustness.scheduler_faults import job
 from tests.robustness.scheduler_faults.comparison import Record
 from tests.robustness.scheduler_soak import notes
@@ -140,7 +140,7 @@ class Deployment:
         """What ``coord jobs --json`` prints for the job."""
         lines: list[Any] = []
         with suppress(coord.NoNode):  # no scheduler has registered the job yet
-            self.server.do(lambda zk: job_listing.jobs(zk, lines.append, JOB))
+            self.server.do(lambda zk: listing.jobs(zk, lines.append, JOB))
         return [line.json() for line in lines]
 
     def active_session(self) -> int:

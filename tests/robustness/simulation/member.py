@@ -39,8 +39,7 @@ class Member(Process):
         self.id = member_id
         self.disk = disk or Disk()
         self.saved_configuration: Configuration | None = None
-        """The last configuration, which is saved apart from the log (`coord.server.disk.saved_membership`).
-        """
+        """The last configuration, which is saved apart from the log (see `saved_membership`)."""
         self.up = False
         self.peer: Peer
         self.applied = 0

@@ -11,7 +11,7 @@ import coord
 from coord.internal.formatting import local_time
 from coord.recipes.job_records.run_history import History, Record, now_ms, worker_name
 from coord.recipes.timetables.layout import Command, JobState
-from coord.tools import job_listing
+from coord.tools.jobs import listing
 from recipes import Once, Run, Timetable
 from tests.support.stored_jobs import RUNNING_RUN, job_state
 from tests.support.waiting import time_limit
@@ -176,7 +176,7 @@ async def test_a_skipped_run_says_once_who_skipped_it(zk: coord.Client) -> None:
 )
 async def test_a_skip_applies_only_to_the_shown_run(zk: coord.Client, current: Any, is_skipped: bool) -> None:
     await put_job(zk, run=current, is_claimed=True)
-    assert await job_listing.skip_shown_run(zk, JOB, job_listing.run_id(RUNNING_RUN)) == is_skipped
+    assert await listing.skip_shown_run(zk, JOB, listing.run_id(RUNNING_RUN)) == is_skipped
     (job,) = await Timetable(zk, "/jobs").jobs()
     assert job.run == (None if is_skipped else current)
     assert (await zk.exists(CLAIM) is None) == is_skipped

@@ -15,8 +15,8 @@ import coord
 from coord import Client
 from coord.recipes.semaphore.demand import Demand
 from coord.testing import EmbeddedServer, embedded_server
-from coord.tools.lock_listing import locks
-from coord.tools.lock_release import (
+from coord.tools.locks.listing import locks
+from coord.tools.locks.release import (
     CannotUnlock,
     StillHeld,
     delete_holder,
@@ -24,7 +24,7 @@ from coord.tools.lock_release import (
     force_unlock,
     unlock,
 )
-from coord.tools.lock_search import read_lock_status
+from coord.tools.locks.search import read_lock_status
 from coord.wire.records import in_hex
 from recipes import (
     CURATOR,

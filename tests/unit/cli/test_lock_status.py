@@ -8,7 +8,7 @@ import pytest
 
 from coord import Stat
 from coord.internal.formatting import format_age
-from coord.tools.lock_status import ContenderStatus, lock_paths, ordered_queue
+from coord.tools.locks.contenders import ContenderStatus, lock_paths, ordered_queue
 
 GUID = "c04e2b1c5b0d4a7d8f6e1a2b3c4d5e6f"
 DASHES = "c04e2b1c-5b0d-4a7d-8f6e-1a2b3c4d5e6f"

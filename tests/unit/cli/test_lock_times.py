@@ -9,7 +9,7 @@ import pytest
 
 from coord import Stat
 from coord.cli.output import Printer
-from coord.tools.lock_status import ContenderStatus, LockStatus
+from coord.tools.locks.contenders import ContenderStatus, LockStatus
 from coord.tools.results import encode_result
 
 HOLDER = ContenderStatus(True, "exclusive", "/a/lock-1", b"ann", Stat(1, 1, 0, 0, 0, 0, 0, 31, 3, 0, 1))

@@ -19,7 +19,7 @@ from coord.recipes.job_records.beat_record import BeatRecord
 from coord.recipes.job_records.run_history import History, Record, worker_name
 from coord.recipes.timetables.layout import Cursor, JobState, RunRecord
 from coord.testing import embedded_server
-from coord.tools import job_listing
+from coord.tools.jobs import listing
 from recipes import Lock, Once, Queue
 from tests.support.waiting import time_limit
 
@@ -35,7 +35,7 @@ async def zk() -> AsyncIterator[coord.Client]:
 
 async def listed(zk: coord.Client, path: str) -> list[Any]:
     lines: list[Any] = []
-    assert await job_listing.jobs(zk, lines.append, path) == 0
+    assert await listing.jobs(zk, lines.append, path) == 0
     return lines
 
 
@@ -160,11 +160,11 @@ async def test_other_znodes_are_not_jobs(zk: coord.Client) -> None:
                 await listed(zk, path)
 
 
-@pytest.mark.parametrize("order", job_listing.JOB_COMMANDS)
+@pytest.mark.parametrize("order", listing.JOB_COMMANDS)
 async def test_only_jobs_of_a_timetable_can_be_controlled(zk: coord.Client, order: str) -> None:
     await put_entry(zk, "report")
     with pytest.raises(coord.NoNode, match="but this job belongs to Celery"):
-        await job_listing.control_job(zk, "/shop/entries/report", order)
+        await listing.control_job(zk, "/shop/entries/report", order)
     assert await text(zk, "/shop") == [f"report  Celery  last: {DUE} done"]
 
 
@@ -178,14 +178,14 @@ async def test_remove_deletes_only_the_given_apscheduler_job(zk: coord.Client, n
     path = f"/jobs/{znode_name(name)}"
     await put_apscheduler_job(zk, path)
     await put_apscheduler_job(zk, "/jobs/other")
-    await job_listing.control_job(zk, path, "remove")
+    await listing.control_job(zk, path, "remove")
     assert await zk.children("/jobs") == ["other"]
 
 
 async def test_remove_keeps_the_jobs_below_an_apscheduler_job(zk: coord.Client) -> None:
     await put_apscheduler_job(zk, "/jobs/shop")
     await put_apscheduler_job(zk, "/jobs/shop/report")
-    await job_listing.control_job(zk, "/jobs/shop", "remove")
+    await listing.control_job(zk, "/jobs/shop", "remove")
     assert await zk.children("/jobs/shop") == ["report"]
     assert (await zk.get("/jobs/shop"))[0] == b""
 
@@ -198,7 +198,7 @@ async def test_a_refused_command_keeps_an_apscheduler_job(
 ) -> None:
     await put_apscheduler_job(zk, f"/jobs/{name}")
     with pytest.raises(error, match="expected a"):
-        await job_listing.control_job(zk, f"/jobs/{name}", command)
+        await listing.control_job(zk, f"/jobs/{name}", command)
     assert await zk.exists(f"/jobs/{name}/turns")
 
 
@@ -206,10 +206,10 @@ async def test_a_celery_entry_named_history_is_not_taken_for_an_apscheduler_job(
     await put_entry(zk, "history")
     await put(zk, "/shop/history/history", History([run("done")]).encode())
     with pytest.raises(coord.NoNode, match="belongs to Celery"):
-        await job_listing.control_job(zk, "/shop/history", "remove")
+        await listing.control_job(zk, "/shop/history", "remove")
     assert await zk.exists("/shop/history/history")
     await put_apscheduler_job(zk, "/jobs/history")
-    await job_listing.control_job(zk, "/jobs/history", "remove")
+    await listing.control_job(zk, "/jobs/history", "remove")
     assert await zk.children("/jobs") == []
 
 
@@ -217,7 +217,7 @@ async def test_remove_refuses_a_history_that_has_children(zk: coord.Client) -> N
     await put_apscheduler_job(zk, "/jobs/report")
     await zk.create("/jobs/report/history/note")
     with time_limit("the refusal"), pytest.raises(coord.NotEmpty, match="expected a history without"):
-        await job_listing.control_job(zk, "/jobs/report", "remove")
+        await listing.control_job(zk, "/jobs/report", "remove")
     assert await zk.exists("/jobs/report/turns")
 
 
@@ -226,7 +226,7 @@ async def test_remove_refuses_a_running_apscheduler_job(zk: coord.Client) -> Non
     async with Once(zk, "/jobs/report").turn("tuesday"):
         znodes = await zk.count_descendants("/jobs")
         with pytest.raises(coord.NotEmpty, match="a run holds or awaits its lock"):
-            await job_listing.control_job(zk, "/jobs/report", "remove")
+            await listing.control_job(zk, "/jobs/report", "remove")
         assert await zk.count_descendants("/jobs") == znodes
 
 
@@ -257,14 +257,14 @@ async def test_remove_deletes_nothing_after_a_run_has_joined_the_queue(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(begin_run, path, round_trips)
             with suppress(coord.NotEmpty):
-                await job_listing.control_job(zk, path, "remove")
+                await listing.control_job(zk, path, "remove")
         if await zk.exists(path) is None:
             break
         if (contender := await zk.exists(f"{path}/lock/contender")) is not None:
             _, job = await zk.get(path)
             assert job.pzxid <= contender.czxid, "a child was deleted after the run had joined the queue"
             await zk.delete(f"{path}/lock/contender")
-        await job_listing.control_job(zk, path, "remove")
+        await listing.control_job(zk, path, "remove")
         assert await zk.exists(path) is None
     assert round_trips > 5
 
@@ -276,7 +276,7 @@ async def test_remove_deletes_more_records_than_fit_into_one_request(zk: coord.C
         async with zk.transaction() as transaction:
             for number in range(100):
                 transaction.create(f"/jobs/report/turns/{shard}-{number:01000}")
-    await job_listing.control_job(zk, "/jobs/report", "remove")
+    await listing.control_job(zk, "/jobs/report", "remove")
     assert await zk.children("/jobs") == []
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from coord.server.disk.recovering_voter import record_vote_loss
 from coord.server.disk.writer import WriteTask, write_task
+from coord.server.startup.recovering_voter import record_vote_loss
 from coord.storage.log import Log
 from coord.storage.metadata_files import SavedEpochs, save_epochs
 from coord.wire.peer_messages import Proposal

@@ -13,7 +13,7 @@ import coord
 from coord.__main__ import main
 from coord.config import Config
 from coord.operating.commands.restore import parse_restore_point
-from coord.server.disk.recovery import recover
+from coord.server.startup.recovery import recover
 from coord.storage.metadata_files import SavedEpochs, load_epochs, save_epochs
 from coord.storage.unfinished import CommandInterrupted
 from coord.testing import embedded_ensemble, embedded_server

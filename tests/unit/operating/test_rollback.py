@@ -13,7 +13,7 @@ import coord
 from coord.__main__ import main
 from coord.config.loading import load_config
 from coord.limits import EPOCHS_SKIPPED, RAISED_TOKEN_MAX
-from coord.server.disk.saved_membership import SavedMembership
+from coord.server.startup.saved_membership import SavedMembership
 from coord.storage import metadata_files
 from coord.testing import embedded_server
 from coord.tools.server_queries import members

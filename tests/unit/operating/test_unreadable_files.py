@@ -11,8 +11,8 @@ from coord.__main__ import main
 from coord.config.loading import load_config
 from coord.operating.commands import ensemble
 from coord.operating.takeover import coord_files
-from coord.server.disk.log_volume import require_log_volume
-from coord.server.disk.recovery import recover
+from coord.server.startup.log_volume import require_log_volume
+from coord.server.startup.recovery import recover
 from coord.storage.damaged_log import read_valid_records
 from coord.storage.files import StorageFailed, has_data
 from tests.support.unreadable import failing

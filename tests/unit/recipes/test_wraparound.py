@@ -23,7 +23,7 @@ from coord.recipes.kafka.damage import find_lost_states, mark_as_new
 from coord.recipes.kafka.disks import read_replacements
 from coord.recipes.timetables.worker import time_of_day
 from coord.testing import EmbeddedServer, embedded_server
-from coord.tools.lock_release import StillHeld, unlock
+from coord.tools.locks.release import StillHeld, unlock
 from coord.tools.subtrees.sequence_counters import counter_of
 from coord.wire.records import Op
 from recipes import (

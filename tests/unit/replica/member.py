@@ -8,7 +8,7 @@ from coord.config import Config
 from coord.replica.clients.connection import Connection
 from coord.replica.interfaces import ConnectionPhase
 from coord.replica.replica import Replica
-from coord.server.disk.recovery import epoch_ends
+from coord.server.startup.recovery import epoch_ends
 from coord.state.machine import Machine
 from coord.wire.client_names import pack_announcement
 from coord.wire.frames import FrameBuffer, pack_frame

@@ -14,9 +14,9 @@ from trio.testing import wait_all_tasks_blocked
 
 from coord.__main__ import main
 from coord.config import Config
-from coord.server.disk.log_volume import LogVolumeMissing, LogVolumeWaiter, record_snapshot
-from coord.server.disk.recovery import recover
 from coord.server.disk.writer import WriteTask, write_task
+from coord.server.startup.log_volume import LogVolumeMissing, LogVolumeWaiter, record_snapshot
+from coord.server.startup.recovery import recover
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
 from coord.storage.log import Log

@@ -19,8 +19,9 @@ from coord.config import Member
 from coord.errors import ConfigError
 from coord.operating.commands.local_server import _sync_new_directory
 from coord.operating.commands.serve import read_config
-from coord.server.disk import recovery, writer
+from coord.server.disk import writer
 from coord.server.disk.writer import ThreadedDisk, WriteTask, coalesce, write_task
+from coord.server.startup import recovery
 from coord.storage import metadata_files
 from coord.storage.files import DirectoryInUse, StorageDamaged, StorageFailed, lock_directory
 from coord.storage.log import Log

@@ -15,7 +15,7 @@ import coord
 from coord.internal.guest.randomness import system_random
 from coord.replica.members.peer_info import PeerInfo
 from coord.security.sasl_settings import SaslSettings
-from coord.server.disk.recovery import PEER_WAIT_MS
+from coord.server.startup.recovery import PEER_WAIT_MS
 from coord.testing import embedded_ensemble
 from coord.zab.interfaces import Epochs
 from coord.zab.timing import Timing

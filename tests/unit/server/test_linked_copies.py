@@ -9,7 +9,7 @@ import pytest
 
 from coord.config import Config
 from coord.operating.commands import salvage
-from coord.server.disk.disk_owner import WrongDisk
+from coord.server.startup.disk_owner import WrongDisk
 from tests.unit.server.test_returning_volumes import PATHS, link_to_volume, served, write_disk
 
 pytestmark = pytest.mark.posix("creates symbolic links")

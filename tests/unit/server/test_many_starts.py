@@ -21,8 +21,8 @@ from coord.operating.backups.archive_reader import find_files, replay
 from coord.replica import log_rolling
 from coord.replica.replica import Replica
 from coord.server.disk import maintenance
-from coord.server.disk.recovery import epoch_ends
 from coord.server.server import Server
+from coord.server.startup.recovery import epoch_ends
 from coord.state.machine import Machine
 from coord.storage.damaged_log import FilesMissing
 from coord.storage.files import TRUNCATE_STEP_BYTES, delete_large_files

@@ -7,8 +7,8 @@ import platform
 import pytest
 
 from coord.config import Config
-from coord.server.disk.spare_memory import SpareMemory, SystemMemory
 from coord.server.memory_meter import MemoryMeter
+from coord.server.spare_memory import SpareMemory, SystemMemory
 from tests.support.memory_limits import MIB, LimitedMemory
 from tests.unit.replica.member import Member
 

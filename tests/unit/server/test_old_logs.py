@@ -11,7 +11,7 @@ from coord.__main__ import main
 from coord.config import Config
 from coord.operating.backups.lost_writes import WritesLost
 from coord.operating.commands.restore import RestorePoint, load
-from coord.server.disk.recovery import load_newest_snapshot
+from coord.server.startup.recovery import load_newest_snapshot
 from coord.storage.files import StorageDamaged
 from coord.storage.log import Log
 from coord.wire.log_entry import Batch

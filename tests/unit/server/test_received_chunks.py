@@ -17,9 +17,9 @@ from coord.errors import ProtocolError
 from coord.operating.hooks import OperatorHooks
 from coord.server.backoff import Backoff
 from coord.server.disk.received_chunks import CHUNKS_PER_WRITE, ReceivedChunks, SnapshotSaved
-from coord.server.disk.recovery import load_newest_snapshot
-from coord.server.disk.spare_memory import SpareMemory
 from coord.server.disk.writer import WriteTask, write_task
+from coord.server.spare_memory import SpareMemory
+from coord.server.startup.recovery import load_newest_snapshot
 from coord.server.supervisor import Supervisor
 from coord.state import snapshot_codec
 from coord.state.machine import members_in

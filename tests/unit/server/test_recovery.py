@@ -18,11 +18,11 @@ import pytest
 
 from coord.config import Config, Member
 from coord.config.membership import Membership
-from coord.server.disk.disk_owner import WrongDisk
-from coord.server.disk.log_volume import LogVolumeMissing
-from coord.server.disk.recovering_voter import INITIALIZE
-from coord.server.disk.recovery import recover
 from coord.server.disk.writer import WriteTask, write_task
+from coord.server.startup.disk_owner import WrongDisk
+from coord.server.startup.log_volume import LogVolumeMissing
+from coord.server.startup.recovering_voter import INITIALIZE
+from coord.server.startup.recovery import recover
 from coord.state.machine import ensemble_of
 from coord.storage import metadata_files, unfinished
 from coord.storage.files import DirectoryInUse, StorageDamaged, StorageFailed, UnknownFormat

@@ -17,9 +17,9 @@ from coord.config import Config, Member
 from coord.config.membership import Membership
 from coord.operating.commands import salvage
 from coord.replica.members.peer_info import PeerInfo
-from coord.server.disk.recovering_voter import INITIALIZE
-from coord.server.disk.recovery import recover
-from coord.server.disk.restored_backup import DiskRestored, StartTracker
+from coord.server.startup.recovering_voter import INITIALIZE
+from coord.server.startup.recovery import recover
+from coord.server.startup.restored_backup import DiskRestored, StartTracker
 from coord.storage import metadata_files
 from coord.storage.files import StorageDamaged
 from coord.storage.log import Log

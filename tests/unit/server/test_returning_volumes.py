@@ -13,8 +13,8 @@ import trio
 
 from coord.__main__ import main
 from coord.config import Config
-from coord.server.disk.disk_owner import WrongDisk
-from coord.server.disk.recovery import recover
+from coord.server.startup.disk_owner import WrongDisk
+from coord.server.startup.recovery import recover
 from coord.state.machine import Machine
 from coord.storage import damaged_log, metadata_files, snapshots
 from coord.storage.files import DirectoryInUse, StorageDamaged

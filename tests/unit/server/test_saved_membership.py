@@ -13,10 +13,14 @@ from coord.config import Config
 from coord.config.loading import load_config
 from coord.config.membership import Membership
 from coord.replica.members.peer_info import PeerInfo
-from coord.server.disk.recovering_voter import INITIALIZE
-from coord.server.disk.recovery import Recovered, recover
-from coord.server.disk.saved_membership import MembershipMismatch, NewerMembership, check_for_newer_membership
 from coord.server.disk.writer import WriteTask, write_task
+from coord.server.startup.recovering_voter import INITIALIZE
+from coord.server.startup.recovery import Recovered, recover
+from coord.server.startup.saved_membership import (
+    MembershipMismatch,
+    NewerMembership,
+    check_for_newer_membership,
+)
 from coord.storage.files import StorageDamaged
 from coord.storage.log import Log
 from coord.wire.log_entry import Batch

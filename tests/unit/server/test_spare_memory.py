@@ -14,7 +14,7 @@ from coord.limits import SEGMENT_BYTES_TARGET, SNAPSHOT_ENTRIES
 from coord.operating.readers.processes import read_replica_config
 from coord.replica.log_rolling import LogRolling
 from coord.server.disk.background_process import ProcessFailed
-from coord.server.disk.spare_memory import CHECK_SECONDS, SpareMemory
+from coord.server.spare_memory import CHECK_SECONDS, SpareMemory
 from coord.state.frozen_state import EncodingFailed
 from coord.state.machine import Machine
 from coord.wire.log_entry import Batch

@@ -12,9 +12,9 @@ from coord.config import Config
 from coord.replica.ephemeral_writes import are_ephemeral
 from coord.replica.interfaces import StoredBatch
 from coord.replica.replica import Replica
-from coord.server.disk.recovery import recover
-from coord.server.disk.stored_batches import DECODED_SHARE
 from coord.server.server import Server
+from coord.server.startup.recovery import recover
+from coord.server.startup.stored_batches import DECODED_SHARE
 from coord.storage.files import StorageDamaged
 from coord.storage.log import Log
 from coord.wire.log_entry import Batch

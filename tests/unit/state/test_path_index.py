@@ -10,8 +10,7 @@ from hypothesis import strategies as st
 
 from coord.state.acl import OPEN_UNSAFE
 from coord.state.path_index import PathIndex
-from coord.state.quotas import QUOTA
-from coord.wire.paths import ancestors_of
+from coord.wire.paths import QUOTA, ancestors_of
 from coord.wire.records import EventType, Op, SetDataRequest
 from tests.unit.state.applier import SESSION, Applier, Caller
 

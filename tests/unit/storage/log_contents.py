@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from coord.config import Config
-from coord.server.disk.recovery import Recovered, recover
+from coord.server.startup.recovery import Recovered, recover
 from coord.state.machine import Machine
 from coord.storage import snapshots
 from coord.wire.log_entry import Batch

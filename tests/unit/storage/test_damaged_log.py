@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.server.disk.recovering_voter import repair_disk
+from coord.server.startup.recovering_voter import repair_disk
 from coord.state.machine import Machine
 from coord.storage import damaged_log
 from coord.storage.files import StorageDamaged

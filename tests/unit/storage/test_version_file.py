@@ -9,7 +9,7 @@ import pytest
 
 from coord.config import Config
 from coord.errors import ProtocolError
-from coord.server.disk.recovery import recover
+from coord.server.startup.recovery import recover
 from coord.storage import metadata_files, snapshots
 from coord.storage.files import UnknownFormat
 from coord.storage.metadata_files import add_version_hint

@@ -8,10 +8,10 @@ import pytest
 
 from coord.errors import ProtocolError
 from coord.operating.takeover.replay import Replay, ZooKeeperHistory
-from coord.state.tree import CONFIG
 from coord.storage.zookeeper.snapshot import open_snapshot, write
 from coord.storage.zookeeper.transaction_log import LogEntry
 from coord.wire.jute import pack_int, pack_ustring
+from coord.wire.paths import CONFIG
 from coord.wire.records import TTL_OWNER, Op
 from tests.unit.takeover.test_remote_standby import SESSION, created
 

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 import trio
 
-from coord.tools.lock_listing import locks
+from coord.tools.locks.listing import locks
 from recipes import KAZOO, DoubleBarrier, Lock
 from tests.integration.cli.recorder import Recorder
 from tests.unit.recipes.barriers.double_members import PATH, Member, until_members

@@ -1,6 +1,6 @@
 """`coord jobs`: lists scheduled jobs and their runs, controls the jobs of a timetable, and removes jobs.
 
-`scheduled_jobs` reads the jobs. This module describes them, also for the web console.
+`search` reads the jobs. This module describes them, also for the web console.
 """
 
 from __future__ import annotations
@@ -18,13 +18,11 @@ from coord.recipes import RunRecord, Timetable
 from coord.recipes.job_records.run_outcomes import FAILED, RUNNING, SKIPPED, WAITING
 from coord.recipes.timetables.layout import STATE
 from coord.recipes.timetables.timetable import skip_run_if
-from coord.tools.apscheduler_removal import remove_apscheduler_job
 from coord.tools.command_io import Output
 from coord.tools.formats import printable
 from coord.tools.hidden_paths import hidden_warning, topmost
-from coord.tools.recipe_search import RecipeSearch, ZnodeReader, is_within
-from coord.tools.results import Note
-from coord.tools.scheduled_jobs import (
+from coord.tools.jobs.apscheduler_removal import remove_apscheduler_job
+from coord.tools.jobs.search import (
     ABANDONED,
     APSCHEDULER,
     JOBS,
@@ -37,7 +35,9 @@ from coord.tools.scheduled_jobs import (
     runs_of,
     timetable_jobs,
 )
-from coord.wire.paths import join, parent_of
+from coord.tools.recipe_search import RecipeSearch, ZnodeReader
+from coord.tools.results import Note
+from coord.wire.paths import is_within, join, parent_of
 
 NO_JOBS = 1
 """The exit code if there is no job."""

@@ -1,6 +1,6 @@
 """`coord locks` and `coord leader`: list the holders and waiters of a lock, a semaphore or an election.
 
-The commands only read and watch znodes, through `lock_search`. A contender is any client that holds or waits.
+The commands only read and watch znodes, through `search`. A contender is any client that holds or waits.
 The time shown for it is the creation time of its znode, because servers do not know when a lock was acquired.
 
 A path can be a free lock and the parent of other locks at once. The exit code therefore depends only on the
@@ -15,11 +15,11 @@ from dataclasses import replace
 from coord import Client, States, Watch
 from coord.tools.command_io import Output
 from coord.tools.hidden_paths import hidden_warning
-from coord.tools.lock_search import LOCKS, lock_search, read_lock_status, why_not_a_lock
-from coord.tools.lock_status import LockStatus, OtherUse
-from coord.tools.recipe_search import is_within
+from coord.tools.locks.contenders import LockStatus, OtherUse
+from coord.tools.locks.search import LOCKS, lock_search, read_lock_status, why_not_a_lock
 from coord.tools.results import Note
 from coord.tools.status.command import find_other_use
+from coord.wire.paths import is_within
 
 NO_HOLDER = 1
 """The exit code if the lock has no holder, or the election has no leader."""

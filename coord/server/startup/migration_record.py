@@ -17,7 +17,7 @@ from coord.config import Config
 from coord.internal import file_checks
 from coord.internal.logs import fields
 from coord.limits import EPOCHS_SKIPPED
-from coord.server.disk.saved_membership import SavedMembership
+from coord.server.startup.saved_membership import SavedMembership
 from coord.storage import metadata_files
 from coord.storage.files import StorageFailed
 from coord.zab.clock_epochs import is_clock_epoch

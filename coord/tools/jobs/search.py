@@ -31,8 +31,8 @@ from coord.recipes.once.layout import LOCK, TURNS, JobSummary, record_path
 from coord.recipes.timetables.layout import CLAIM, STATE, Command, JobState
 from coord.recipes.timetables.planning import is_run_by_coord_once
 from coord.recipes.timetables.timetable import job_status
-from coord.tools.recipe_search import SAMPLE_SIZE, Finder, ZnodeReader, is_within
-from coord.wire.paths import is_valid_name, join, parent_of
+from coord.tools.recipe_search import SAMPLE_SIZE, Finder, ZnodeReader
+from coord.wire.paths import is_valid_name, is_within, join, parent_of
 from coord.wire.records import in_hex
 
 TIMETABLE: Final = "Timetable"

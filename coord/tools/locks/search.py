@@ -1,7 +1,7 @@
 """Reads the holders and waiters of one lock, and searches a subtree for locks.
 
 Locks are not registered anywhere, so they are recognized by the znode names of their contenders, which
-`lock_status` interprets. This covers the locks, read/write locks, semaphores and elections of coord, kazoo
+`contenders` interprets. This covers the locks, read/write locks, semaphores and elections of coord, kazoo
 and Curator, and the locks of a queue's items. As in the recipes, an application's own persistent znodes are
 not contenders, even if their names end in a number.
 """
@@ -26,7 +26,7 @@ from coord.recipes.rates.layout import WAITERS
 from coord.recipes.semaphore.demand import Demand
 from coord.recipes.semaphore.layout import limit_in_name, semaphore_paths
 from coord.recipes.semaphore.pending_permit import granted_permits
-from coord.tools.lock_status import (
+from coord.tools.locks.contenders import (
     ITEM,
     ContenderStatus,
     LockPaths,

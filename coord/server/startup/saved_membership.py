@@ -29,7 +29,7 @@ from coord.config.membership import Membership, have_same_quorums
 from coord.errors import ConfigError, CoordError
 from coord.internal.logs import fields
 from coord.replica.members.peer_info import PeerInfo
-from coord.server.disk.recovering_voter import VoteLoss, has_initialize_file, record_vote_loss
+from coord.server.startup.recovering_voter import VoteLoss, has_initialize_file, record_vote_loss
 from coord.storage.files import (
     RestartRequired,
     StorageDamaged,

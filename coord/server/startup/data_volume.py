@@ -14,7 +14,7 @@ from pathlib import Path
 
 from coord.config import Config
 from coord.internal import file_checks
-from coord.server.disk.disk_owner import WrongDisk
+from coord.server.startup.disk_owner import WrongDisk
 from coord.storage.files import StorageFailed, delete_files, replace_durably
 
 

@@ -22,7 +22,7 @@ import trio
 from coord.config import Config
 from coord.internal import file_checks
 from coord.internal.logs import fields
-from coord.server.disk.disk_owner import WrongDisk
+from coord.server.startup.disk_owner import WrongDisk
 from coord.storage import snapshots
 from coord.storage.files import (
     LOG_DIR,

@@ -34,7 +34,7 @@ from coord.config.membership import Membership
 from coord.errors import ConfigError
 from coord.internal.logs import fields
 from coord.replica.members.peer_info import PeerInfo
-from coord.server.disk.recovering_voter import VoteLoss, record_vote_loss
+from coord.server.startup.recovering_voter import VoteLoss, record_vote_loss
 from coord.server.threads import in_thread
 from coord.storage import metadata_files
 from coord.storage.files import RestartRequired, StorageDamaged, UnknownFormat

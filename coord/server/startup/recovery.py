@@ -38,22 +38,23 @@ from coord.replica.members.membership_changes import (
     stored_configuration,
 )
 from coord.replica.stats import ServerStats
-from coord.server.disk.data_volume import record_data_volume, require_data_volume
-from coord.server.disk.disk_owner import (
+from coord.server.disk.writer import Disk, MemoryDisk, ThreadedDisk
+from coord.server.startup.data_volume import record_data_volume, require_data_volume
+from coord.server.startup.disk_owner import (
     claim_disk,
     ensemble_id_from_log,
     lock_directories,
     require_one_ensemble,
     write_owner_files,
 )
-from coord.server.disk.log_volume import (
+from coord.server.startup.log_volume import (
     find_unused_log,
     record_log_location,
     require_log_volume,
     require_snapshots_of_log,
 )
-from coord.server.disk.migration_checks import check_migration, require_migrated_data
-from coord.server.disk.recovering_voter import (
+from coord.server.startup.migration_checks import check_migration, require_migrated_data
+from coord.server.startup.recovering_voter import (
     VoteLoss,
     apply_initialize_file,
     has_initialize_file,
@@ -62,11 +63,15 @@ from coord.server.disk.recovering_voter import (
     repair_disk,
     why_recovering,
 )
-from coord.server.disk.restored_backup import REPORTED_BY_PEERS, StartTracker, record_start, restore_evidence
-from coord.server.disk.saved_membership import SavedMembership
-from coord.server.disk.stale_copy import mark_end_of_log
-from coord.server.disk.stored_batches import read_history
-from coord.server.disk.writer import Disk, MemoryDisk, ThreadedDisk
+from coord.server.startup.restored_backup import (
+    REPORTED_BY_PEERS,
+    StartTracker,
+    record_start,
+    restore_evidence,
+)
+from coord.server.startup.saved_membership import SavedMembership
+from coord.server.startup.stale_copy import mark_end_of_log
+from coord.server.startup.stored_batches import read_history
 from coord.state.machine import Machine
 from coord.storage import metadata_files, snapshots
 from coord.storage.damaged_log import FilesMissing, require_extent

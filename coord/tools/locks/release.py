@@ -27,8 +27,8 @@ from coord.recipes.base.contender_names import parse_contender
 from coord.recipes.base.grant import REVOKE
 from coord.recipes.semaphore.layout import is_named_like_permit
 from coord.tools.command_io import Output
-from coord.tools.lock_search import read_lock_status, why_not_a_lock
-from coord.tools.lock_status import ContenderStatus, LockStatus
+from coord.tools.locks.contenders import ContenderStatus, LockStatus
+from coord.tools.locks.search import read_lock_status, why_not_a_lock
 from coord.tools.results import Note
 from coord.tools.status.command import find_other_use
 from coord.tools.subtrees.walk import for_each

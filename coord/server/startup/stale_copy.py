@@ -15,7 +15,7 @@ from threading import Event
 from typing import Final
 
 from coord.internal.logs import fields
-from coord.server.disk.restored_backup import StartTracker
+from coord.server.startup.restored_backup import StartTracker
 from coord.server.threads import start_in_thread
 from coord.storage import metadata_files
 from coord.storage.files import StorageDamaged, StorageFailed

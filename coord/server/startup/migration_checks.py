@@ -21,7 +21,7 @@ from coord.internal import file_checks
 from coord.internal.logs import fields
 from coord.limits import EPOCHS_SKIPPED
 from coord.replica.members.membership import MigrationZxids
-from coord.server.disk.migration_record import (
+from coord.server.startup.migration_record import (
     configured_directories,
     has_migrated_data,
     is_recorded,

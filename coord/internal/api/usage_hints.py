@@ -1,4 +1,12 @@
-"""Errors for programs that mix up the APIs for trio, asyncio, threads and kazoo. Each says what to write."""
+"""Errors for programs that mix up the APIs for trio, asyncio, threads and kazoo. Each says what to write.
+
+Each kind of mistake has one technique:
+
+- `MissingMethod` rejects the wrong kind of ``with`` statement.
+- `name_with_advice` adds advice to Python's error for a loop over a context manager.
+- `hint_for` answers a wrongly guessed attribute.
+- `missing_name_error` answers an import from the wrong package.
+"""
 
 from __future__ import annotations
 
@@ -8,66 +16,51 @@ from collections.abc import Callable
 from contextlib import _AsyncGeneratorContextManager
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Any, Final, NoReturn, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., Any])
 
 ASYNC_WITH_ADVICE: Final = "requires `async with`; in threads, use `coord.blocking`"
+_PLAIN_WITH_ADVICE: Final = "requires a plain `with`; in asyncio, use `coord.aio`"
 GET_CHILDREN_ADVICE: Final = "use `zk.children(path)`"
 
-_FIRST_METHOD: Final = "exit" if sys.version_info >= (3, 14) else "enter"
-"""The method of a context manager that Python looks up first."""
+# These are the methods that `with` and `async with` look up first.
+_WITH_METHOD: Final = "__exit__" if sys.version_info >= (3, 14) else "__enter__"
+_ASYNC_WITH_METHOD: Final = "__aexit__" if sys.version_info >= (3, 14) else "__aenter__"
+
+
+# -- the wrong kind of `with` statement -----------------------------------------------------------------
 
 
 class WrongWithStatement(TypeError, AttributeError):
     """``with`` was used in place of ``async with`` or the reverse, or on an object that supports neither."""
 
 
-class _MissingMethod:
-    """A special method whose lookup raises an error with advice. The error is an AttributeError, too, so a
-    library that accepts both kinds of context manager still finds only the right methods."""
+class MissingMethod:
+    """A special method whose lookup raises an error with advice, unless a user's mixin has the real method.
 
-    def __init__(self, advice: str) -> None:
-        self._advice = advice
-
-    def __get__(self, manager: object, owner: type) -> NoReturn:
-        if manager is not None and (note_misuse := getattr(owner, "_note_misuse", None)):
-            note_misuse(manager)
-        raise WrongWithStatement(f"{owner.__name__} {self._advice}")
-
-
-class NoBlockHint:
-    """Like `_MissingMethod`, but it does not hide the real method of a user's mixin."""
+    The error is an AttributeError, too, so a library that accepts both kinds of context manager still finds
+    only the right methods.
+    """
 
     def __init__(self, name: str, advice: str) -> None:
         self._name = name
         self._advice = advice
 
     def __get__(self, instance: object, owner: type) -> Any:
-        for base in owner.__mro__:
-            method = vars(base).get(self._name)
-            if method is not None and not isinstance(method, NoBlockHint):
+        methods = [vars(base)[self._name] for base in owner.__mro__ if self._name in vars(base)]
+        for method in methods[methods.index(self) :]:  # an earlier method may have called `super()`
+            if not isinstance(method, MissingMethod):
                 return method.__get__(instance, owner)
-        raise WrongWithStatement(f"{owner.__name__} is not a context manager: {self._advice}")
+        if instance is not None and (note_misuse := getattr(owner, "_note_misuse", None)):
+            note_misuse(instance)
+        raise WrongWithStatement(f"{owner.__name__} {self._advice}")
 
 
-def hint_for_with(advice: str) -> Callable[[C], C]:
-    """Make a class reject both ``with`` and ``async with``. `advice` names the remedy."""
-
-    def decorate(cls: C) -> C:
-        for name in (f"__{_FIRST_METHOD}__", f"__a{_FIRST_METHOD}__"):
-            setattr(cls, name, NoBlockHint(name, advice))
-        return cls
-
-    return decorate
-
-
-WITH_HINT: Final = {f"__{_FIRST_METHOD}__": _MissingMethod(ASYNC_WITH_ADVICE)}
+WITH_HINT: Final = {_WITH_METHOD: MissingMethod(_WITH_METHOD, ASYNC_WITH_ADVICE)}
 """Class attributes that reject a plain ``with`` statement."""
-ASYNC_WITH_HINT: Final = {
-    f"__a{_FIRST_METHOD}__": _MissingMethod("requires a plain `with`; in asyncio, use `coord.aio`")
-}
+ASYNC_WITH_HINT: Final = {_ASYNC_WITH_METHOD: MissingMethod(_ASYNC_WITH_METHOD, _PLAIN_WITH_ADVICE)}
 """Class attributes that reject an ``async with`` statement."""
 
 
@@ -75,6 +68,20 @@ class AsyncWithOnly:
     """A mixin that makes a plain ``with`` statement raise a TypeError that asks for ``async with``."""
 
     vars().update(WITH_HINT)
+
+
+def hint_for_with(advice: str) -> Callable[[C], C]:
+    """Make a class reject both ``with`` and ``async with``. `advice` names the remedy."""
+
+    def decorate(cls: C) -> C:
+        for name in (_WITH_METHOD, _ASYNC_WITH_METHOD):
+            setattr(cls, name, MissingMethod(name, f"is not a context manager: {advice}"))
+        return cls
+
+    return decorate
+
+
+# -- a context manager that was not entered -------------------------------------------------------------
 
 
 def name_with_advice(name: str, with_statement: str) -> str:
@@ -105,11 +112,7 @@ def with_block_class(block_class: type[_AsyncGeneratorContextManager[Any]]) -> C
     return decorate
 
 
-def _wrong_name_error(instance: object, name: str, advice: str) -> AttributeError:
-    """Return the error for a wrongly guessed attribute. It has no `obj`, so Python suggests no other name."""
-    return AttributeError(
-        f"{type(instance).__name__!r} object has no attribute {name!r}: {advice}", name=name
-    )
+# -- wrong names and arguments --------------------------------------------------------------------------
 
 
 def hint_for(wrong_name: str, advice: str) -> Callable[[C], C]:
@@ -126,7 +129,9 @@ def hint_for(wrong_name: str, advice: str) -> Callable[[C], C]:
             except AttributeError:
                 if name != wrong_name or hasattr(type(self), name):  # a user's property may have failed
                     raise
-                raise _wrong_name_error(self, name, advice) from None
+                message = f"{type(self).__name__!r} object has no attribute {name!r}: {advice}"
+                # The error has no `obj`, so Python suggests no other name.
+                raise AttributeError(message, name=name) from None
 
         # `help` shows the function as an ordinary method of the class.
         look_up.__name__ = "__getattr__"

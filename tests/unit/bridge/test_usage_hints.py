@@ -90,6 +90,26 @@ def test_a_library_can_still_tell_the_kind_of_context_manager(api, hosts):
     assert hasattr(zk, "__enter__") == isinstance(zk, AbstractContextManager) == (not is_async)
 
 
+@pytest.mark.parametrize("base", [coord.Client, recipes.Election])
+def test_a_hint_does_not_hide_the_context_manager_of_a_mixin(base):
+    subclass = type("Subclass", (base, AbstractContextManager), {"__exit__": lambda self, *_: None})
+    instance = object.__new__(subclass)
+    with instance as value:
+        assert value is instance
+
+
+@pytest.mark.parametrize("base", [coord.Client, recipes.Election])
+def test_a_subclass_that_calls_a_missing_method_does_not_recurse(base):
+    class Subclass(base):
+        def __enter__(self):
+            return super().__enter__()
+
+        def __exit__(self, *_): ...
+
+    with pytest.raises(AttributeError), object.__new__(Subclass):
+        pass
+
+
 def test_a_callback_as_watch_is_rejected_in_async_code(run_async):
     async def check(api, recipes, zk):
         for name in READS:

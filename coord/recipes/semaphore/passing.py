@@ -1,4 +1,4 @@
-"""Lets a contender take permits before it is the head, if enough remain for every contender ahead of it.
+"""A semaphore's queue, in which a contender may take permits early if enough remain for all ahead of it.
 
 Of any set of holders, take the one that joined the queue last. It listed the queue and then the permits, and
 every other holder was in one of these lists, so the limit holds. That needs the demand of each contender
@@ -7,37 +7,120 @@ ahead. A random GUID can stand for any demand, because an attempt of 0.15.0 for 
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+from uuid import UUID
+from weakref import WeakSet
 
-from coord import Stat, Watch
+from coord import ACL, Client, NoNode, Perms, Stat, Watch
+from coord.client.compound_operations import select_children
+from coord.client.observer import expecting
+from coord.client.retry import Retry
 from coord.client.watching import wake_watch
+from coord.internal.tasks import background_task
 from coord.limits import SEQUENCE_MAX
-from coord.recipes.base.contender_names import ContenderName, ahead_of, named, serial_distance
+from coord.recipes.base.contender_names import ContenderName, Layout, ahead_of, named, serial_distance
+from coord.recipes.base.contender_queue import WaitQueue
 from coord.recipes.base.own_znode import OwnZnode
-from coord.recipes.base.timeouts import LongWait
-from coord.recipes.semaphore.demand import FRONT_MAX, Demand, DemandQueue
-from coord.recipes.semaphore.permit_counter import Limit
-from coord.recipes.semaphore.waking import start_waking_among
+from coord.recipes.base.reentrancy import LockRequest
+from coord.recipes.base.timeouts import LongWait, WaitLimit
+from coord.recipes.semaphore.demand import Demand, report_if_blocking, spare_permits
+from coord.recipes.semaphore.permit_counter import Limit, PermitCounter
+from coord.recipes.semaphore.waking import FRONT_MAX, start_waking_among
+from coord.wire.records import ChildSelector
+
+T = TypeVar("T")
+
+_WHOLE_QUEUE_MAX: Final = 2 * FRONT_MAX
+_clients_without_selector: Final = WeakSet[Client]()  # their server has sent a longer queue whole
 
 
-class PassingQueue(DemandQueue):
-    """A semaphore's queue in which the wait of one call also ends if it may pass the contenders ahead."""
+class Turn(NamedTuple):
+    """The result of a wait in the queue: the contender with this `znode` may try to take its permits."""
 
-    passing_limit: Limit | None = None
-    """The limit under which the call may pass. It is None if the wait has ended at the head of the queue."""
-    _predecessor: ContenderName | None = None
-    _seen_zxid = 0
-    """How far the client had seen the servers' history when the call last tried to pass."""
+    znode: OwnZnode
+    limit: Limit | None
+    """The limit under which it may pass. It is None if the wait has ended at the head of the queue."""
 
-    async def wait_again(self, own_znode: OwnZnode, long_wait: LongWait) -> OwnZnode | None:
+
+class PassingQueue(WaitQueue):
+    """A semaphore's queue, for one call. Its wait also ends if the call may pass the contenders ahead."""
+
+    def __init__(
+        self,
+        zk: Client,
+        path: str,
+        layout: Layout,
+        request: LockRequest,
+        counter: PermitCounter,
+        wait_limit: WaitLimit,
+        *,
+        strict: bool,
+        acl: Sequence[ACL] | None,
+        enclosing_recipe: str,
+    ) -> None:
+        """Create it in the task that will wait."""
+        super().__init__(
+            zk,
+            path,
+            layout,
+            strict=strict,
+            acl=acl,
+            enclosing_recipe=enclosing_recipe,
+            transient=counter.is_transient,
+        )
+        self._request = request
+        self._counter = counter
+        self._is_attempt = not wait_limit.wait
+        self._has_timeout = wait_limit.wait and wait_limit.is_bounded
+        self._is_unbounded = bool(request.enclosing) and request.is_known_to_wait_forever(
+            wait_limit.is_bounded
+        )
+        self._demand = Demand(request.permits)
+        self._predecessor: ContenderName | None = None
+        self._seen_zxid = 0
+        """How far the client had seen the servers' history when the call last tried to pass."""
+        self._passing_limit: Limit | None = None
+
+    async def serve_in_turn(
+        self, data: bytes, serve: Callable[[Turn], Awaitable[T | None]], long_wait: LongWait
+    ) -> T:
+        """Like `serve_at_front`, but `serve` also learns whether it may pass, and under which limit."""
+
+        async def serve_znode(own_znode: OwnZnode) -> T | None:
+            return await serve(Turn(own_znode, self._passing_limit))
+
+        return await self.serve_at_front(data, serve_znode, True, long_wait)
+
+    async def wait_again(self, own_znode: OwnZnode, long_wait: LongWait) -> Turn | None:
         """Keep our place after a transaction that has failed. Returns None if our znode was lost."""
-        return await self._wait_for_front(own_znode, None, True, long_wait)
+        znode = await self._wait_for_front(own_znode, None, True, long_wait)
+        return None if znode is None else Turn(znode, self._passing_limit)
+
+    async def _enqueue(
+        self, guid: UUID, data: bytes, *, is_first_try: bool
+    ) -> tuple[OwnZnode | None, list[str] | None]:
+        # Each try computes the demand again, because held permits are lost with the session.
+        self._demand = Demand.of_request(
+            self._request, is_attempt=self._is_attempt, is_unbounded=self._is_unbounded
+        )
+        return await super()._enqueue(self._demand.in_guid(guid), data, is_first_try=is_first_try)
+
+    def _withdraw(self, guid: UUID, own_znode: OwnZnode | None) -> None:
+        super()._withdraw(self._demand.in_guid(guid), own_znode)
 
     async def _wait_for_front(
         self, own_znode: OwnZnode, names: list[str] | None, wait: bool, long_wait: LongWait | None
     ) -> OwnZnode | None:
-        self.passing_limit = None
-        return await super()._wait_for_front(own_znode, names, wait, long_wait)
+        self._passing_limit = None
+        if names == [own_znode.name] or self._is_attempt or not self._request.valid_enclosing:
+            return await super()._wait_for_front(own_znode, names, wait, long_wait)
+        async with background_task(partial(self._report_deadlock, own_znode.name)):
+            return await super()._wait_for_front(own_znode, names, wait, long_wait)
+
+    # -- passing ---------------------------------------------------------------------------------------
 
     async def _watch_predecessor(
         self, own_znode: OwnZnode, mine: ContenderName, queue: list[ContenderName], stack: ExitStack
@@ -49,8 +132,8 @@ class PassingQueue(DemandQueue):
         is_woken = ahead[0] == self._predecessor  # our watch has fired, although that znode still exists
         self._predecessor = ahead[0]
         self._seen_zxid = self._client.session.last_zxid
-        self.passing_limit = await self._limit_for_passing(mine, ahead[-1], is_new=is_new, is_woken=is_woken)
-        if self.passing_limit is not None:
+        self._passing_limit = await self._limit_for_passing(mine, ahead[-1], is_new=is_new, is_woken=is_woken)
+        if self._passing_limit is not None:
             return None
         return await super()._watch_predecessor(own_znode, mine, queue, stack)
 
@@ -103,6 +186,51 @@ class PassingQueue(DemandQueue):
             return None
         names, limit = await self._counter.permits_and_limit()  # after the queue, and never before it
         return limit if len(names) + wanted + permits <= limit.value else None
+
+    # -- the check for a deadlock ----------------------------------------------------------------------
+
+    async def _report_deadlock(self, name: str) -> None:
+        """Wait until our permits block a waiter ahead of `name`. Then raise RuntimeError or log a warning."""
+        while True:
+            with Retry(), self._client.watch() as watch:
+                limit = await self._counter.read_limit(watch)
+                spare = spare_permits(await self._demands_ahead_of(name), limit.value)
+                if report_if_blocking(self._request, spare, is_unbounded=self._is_unbounded):
+                    return
+                await watch.wait()
+
+    async def _demands_ahead_of(self, name: str) -> list[Demand]:
+        queue = await self._list_queue()
+        mine = named(name, queue)
+        ahead = [] if mine is None else ahead_of(mine, queue)
+        return [Demand.of_name(waiter.name) for waiter in reversed(ahead)]
+
+    # -- reading the queue -----------------------------------------------------------------------------
+
+    @property
+    def may_be_read_only(self) -> bool:
+        """Whether our ACL admits a client that may not write to the znodes of the waiters."""
+        acl = self._acl or self._client.default_acl or ()
+        return any(not entry.perms & Perms.WRITE for entry in acl)
+
+    async def front(self, count: int) -> list[ContenderName]:
+        """Return at least the first `count` waiters, in any order. Return none if the queue is long, and the
+        server would send all of it for each permit. Raises `NoNode` if there is no queue."""
+        zk = self._client
+        if zk in _clients_without_selector and await self._is_longer_than(_WHOLE_QUEUE_MAX):
+            return []
+        with expecting(zk, NoNode):
+            names, stat = await select_children(zk, self._parent, selector=ChildSelector.FRONT, count=count)
+        if len(names) > _WHOLE_QUEUE_MAX:
+            _clients_without_selector.add(zk)
+            return []
+        if len(names) < stat.num_children:
+            _clients_without_selector.discard(zk)
+        return await self._contenders_among(names)
+
+    async def _is_longer_than(self, waiters: int) -> bool:
+        stat = await self._client.exists(self._parent)
+        return stat is not None and stat.num_children > waiters
 
 
 def wanted_ahead(mine: ContenderName, front: list[ContenderName], count: int) -> int | None:

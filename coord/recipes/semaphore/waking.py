@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
+from typing import Final, Protocol
 
 import trio
 
@@ -16,28 +17,43 @@ from coord.client.compound_operations import get_many
 from coord.client.observer import expecting
 from coord.internal.tasks import gather
 from coord.recipes.base.contender_names import ContenderName, in_order
-from coord.recipes.semaphore.demand import FRONT_MAX, Demand, DemandQueue
+from coord.recipes.semaphore.demand import Demand
+
+FRONT_MAX: Final = 200
+"""Only this many waiters at the front may pass or be woken. Each of them lists those ahead of it, so the work
+of a burst of callers would otherwise grow with the square of their number."""
 
 
-def start_waking(zk: Client, queue: DemandQueue, head: str, *, spare: int) -> None:
+class SemaphoreQueue(Protocol):
+    """What waking needs to know about a semaphore's queue."""
+
+    path: str
+
+    @property
+    def may_be_read_only(self) -> bool: ...
+
+    async def front(self, count: int) -> list[ContenderName]: ...
+
+
+def start_waking(zk: Client, queue: SemaphoreQueue, head: str, *, spare: int) -> None:
     """In the background, wake the waiters behind `head` for which `spare` permits are enough. The task is not
     cancelled with the head's call, which is the most likely of all to time out."""
     if spare > 1:  # the first waiter is woken by the deletion of the head's znode
         trio.lowlevel.spawn_system_task(_wake_behind, zk, queue, head, spare)
 
 
-def start_waking_among(zk: Client, queue: DemandQueue, front: list[ContenderName], *, spare: int) -> None:
+def start_waking_among(zk: Client, queue: SemaphoreQueue, front: list[ContenderName], *, spare: int) -> None:
     """Like `start_waking`, for a contender that has already listed the `front` of the queue."""
     trio.lowlevel.spawn_system_task(_wake, zk, queue, front, spare)
 
 
-async def _wake_behind(zk: Client, queue: DemandQueue, head: str, spare: int) -> None:
+async def _wake_behind(zk: Client, queue: SemaphoreQueue, head: str, spare: int) -> None:
     with suppress(CoordError):
         front = await queue.front(min(spare + 1, FRONT_MAX))
         await _wake(zk, queue, [waiter for waiter in front if waiter.name != head], spare)
 
 
-async def _wake(zk: Client, queue: DemandQueue, front: list[ContenderName], spare: int) -> None:
+async def _wake(zk: Client, queue: SemaphoreQueue, front: list[ContenderName], spare: int) -> None:
     with suppress(CoordError):
         waiters = _fitting([waiter.name for waiter in in_order(front)[: FRONT_MAX - 1]], spare)
         paths = [f"{queue.path}/{name}" for name in waiters[:-1]]

@@ -13,7 +13,8 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from coord import ACL, OPEN_ACL, Perms
-from coord.recipes.semaphore.demand import FRONT_MAX, Demand
+from coord.recipes.semaphore.demand import Demand
+from coord.recipes.semaphore.waking import FRONT_MAX
 from coord.wire.records import Op
 from recipes import CURATOR, KAZOO, Kind, LayoutConflict
 from tests.support.ensemble.lag import lagging_for
@@ -313,7 +314,7 @@ async def test_the_head_wakes_only_the_front_of_a_long_queue_and_only_if_the_ser
 @pytest.mark.slow
 async def test_a_client_does_not_keep_listing_a_long_queue_that_the_server_sends_whole(monkeypatch):
     """The client sends a selector that this server does not know, as 0.15.0 does not know `FRONT`."""
-    monkeypatch.setattr("coord.recipes.semaphore.demand.ChildSelector", SimpleNamespace(FRONT=99))
+    monkeypatch.setattr("coord.recipes.semaphore.passing.ChildSelector", SimpleNamespace(FRONT=99))
     async with open_callers(10) as callers:
         zk = await callers.connect()
         holder = await callers.call(stored(zk), 10)

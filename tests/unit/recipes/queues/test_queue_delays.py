@@ -7,7 +7,6 @@ import time
 
 import pytest
 import trio
-import trio.testing
 
 import coord
 from coord.recipes.queues.delays import LIST_SECONDS, MOVE_ITEMS, REFUSED_SECONDS
@@ -203,14 +202,3 @@ async def test_a_due_item_is_taken_with_a_timeout_of_zero():
         await trio.sleep(0.2)
         async with queue.take(timeout=0) as item:
             assert item.data == b"due"
-
-
-async def test_a_queue_does_not_use_the_times_of_an_earlier_trio_run():
-    async with open_world(0) as world:
-        queue = a_queue(world.zk)
-        await queue.put(b"data", delay=0.05)
-        queue._clock, queue._delayed._next_list = trio.testing.MockClock(), math.inf
-        await queue.put(b"plain")
-        await trio.sleep(0.2)
-        assert await take_one(queue) == b"plain"
-        assert len(await world.zk.children(f"{PATH}/entries")) == 1

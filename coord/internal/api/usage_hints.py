@@ -49,9 +49,9 @@ class MissingMethod:
         self._advice = advice
 
     def __get__(self, instance: object, owner: type) -> Any:
-        methods = [vars(base)[self._name] for base in owner.__mro__ if self._name in vars(base)]
+        methods = [vars(base).get(self._name) for base in owner.__mro__]
         for method in methods[methods.index(self) :]:  # an earlier method may have called `super()`
-            if not isinstance(method, MissingMethod):
+            if method is not None and not isinstance(method, MissingMethod):
                 return method.__get__(instance, owner)
         if instance is not None and (note_misuse := getattr(owner, "_note_misuse", None)):
             note_misuse(instance)

@@ -99,6 +99,13 @@ def test_a_hint_does_not_hide_the_context_manager_of_a_mixin(base):
 
 
 @pytest.mark.parametrize("base", [coord.Client, recipes.Election])
+def test_a_mixin_that_disables_the_method_keeps_the_hint(base):
+    mixin = type("Mixin", (), {"__enter__": None, "__exit__": None})
+    with pytest.raises(TypeError, match=r"^Subclass "), object.__new__(type("Subclass", (base, mixin), {})):
+        pass
+
+
+@pytest.mark.parametrize("base", [coord.Client, recipes.Election])
 def test_a_subclass_that_calls_a_missing_method_does_not_recurse(base):
     class Subclass(base):
         def __enter__(self):

@@ -2,7 +2,7 @@
 
 Each kind of mistake has one technique:
 
-- `MissingMethod` rejects the wrong kind of ``with`` statement.
+- A descriptor in place of the special method rejects the wrong kind of ``with`` statement.
 - `name_with_advice` adds advice to Python's error for a loop over a context manager.
 - `hint_for` answers a wrongly guessed attribute.
 - `missing_name_error` answers an import from the wrong package.
@@ -16,7 +16,7 @@ from collections.abc import Callable
 from contextlib import _AsyncGeneratorContextManager
 from importlib import import_module
 from importlib.util import find_spec
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, NoReturn, TypeVar, cast
 
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., Any])
@@ -37,30 +37,25 @@ class WrongWithStatement(TypeError, AttributeError):
     """``with`` was used in place of ``async with`` or the reverse, or on an object that supports neither."""
 
 
-class MissingMethod:
-    """A special method whose lookup raises an error with advice, unless a user's mixin has the real method.
+class _MissingMethod:
+    """A special method whose lookup raises an error with advice. The error is an AttributeError, too, so a
+    library that accepts both kinds of context manager still finds only the right methods.
 
-    The error is an AttributeError, too, so a library that accepts both kinds of context manager still finds
-    only the right methods.
+    It also hides the method of a user's mixin, through which a block would run without its lock.
     """
 
-    def __init__(self, name: str, advice: str) -> None:
-        self._name = name
+    def __init__(self, advice: str) -> None:
         self._advice = advice
 
-    def __get__(self, instance: object, owner: type) -> Any:
-        methods = [vars(base).get(self._name) for base in owner.__mro__]
-        for method in methods[methods.index(self) :]:  # an earlier method may have called `super()`
-            if method is not None and not isinstance(method, MissingMethod):
-                return method.__get__(instance, owner)
-        if instance is not None and (note_misuse := getattr(owner, "_note_misuse", None)):
-            note_misuse(instance)
+    def __get__(self, manager: object, owner: type) -> NoReturn:
+        if manager is not None and (note_misuse := getattr(owner, "_note_misuse", None)):
+            note_misuse(manager)
         raise WrongWithStatement(f"{owner.__name__} {self._advice}")
 
 
-WITH_HINT: Final = {_WITH_METHOD: MissingMethod(_WITH_METHOD, ASYNC_WITH_ADVICE)}
+WITH_HINT: Final = {_WITH_METHOD: _MissingMethod(ASYNC_WITH_ADVICE)}
 """Class attributes that reject a plain ``with`` statement."""
-ASYNC_WITH_HINT: Final = {_ASYNC_WITH_METHOD: MissingMethod(_ASYNC_WITH_METHOD, _PLAIN_WITH_ADVICE)}
+ASYNC_WITH_HINT: Final = {_ASYNC_WITH_METHOD: _MissingMethod(_PLAIN_WITH_ADVICE)}
 """Class attributes that reject an ``async with`` statement."""
 
 
@@ -70,12 +65,27 @@ class AsyncWithOnly:
     vars().update(WITH_HINT)
 
 
+class NoBlockHint:
+    """Like `_MissingMethod`, for a class that is no context manager. A user's mixin can make it one."""
+
+    def __init__(self, name: str, advice: str) -> None:
+        self._name = name
+        self._advice = advice
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        for base in owner.__mro__:
+            method = vars(base).get(self._name)
+            if method is not None and not isinstance(method, NoBlockHint):
+                return method.__get__(instance, owner)
+        raise WrongWithStatement(f"{owner.__name__} is not a context manager: {self._advice}")
+
+
 def hint_for_with(advice: str) -> Callable[[C], C]:
     """Make a class reject both ``with`` and ``async with``. `advice` names the remedy."""
 
     def decorate(cls: C) -> C:
         for name in (_WITH_METHOD, _ASYNC_WITH_METHOD):
-            setattr(cls, name, MissingMethod(name, f"is not a context manager: {advice}"))
+            setattr(cls, name, NoBlockHint(name, advice))
         return cls
 
     return decorate

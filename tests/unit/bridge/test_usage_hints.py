@@ -90,31 +90,16 @@ def test_a_library_can_still_tell_the_kind_of_context_manager(api, hosts):
     assert hasattr(zk, "__enter__") == isinstance(zk, AbstractContextManager) == (not is_async)
 
 
-@pytest.mark.parametrize("base", [coord.Client, recipes.Election])
-def test_a_hint_does_not_hide_the_context_manager_of_a_mixin(base):
-    subclass = type("Subclass", (base, AbstractContextManager), {"__exit__": lambda self, *_: None})
-    instance = object.__new__(subclass)
-    with instance as value:
-        assert value is instance
-
-
-@pytest.mark.parametrize("base", [coord.Client, recipes.Election])
-def test_a_mixin_that_disables_the_method_keeps_the_hint(base):
-    mixin = type("Mixin", (), {"__enter__": None, "__exit__": None})
-    with pytest.raises(TypeError, match=r"^Subclass "), object.__new__(type("Subclass", (base, mixin), {})):
-        pass
-
-
-@pytest.mark.parametrize("base", [coord.Client, recipes.Election])
-def test_a_subclass_that_calls_a_missing_method_does_not_recurse(base):
-    class Subclass(base):
-        def __enter__(self):
-            return super().__enter__()
+def test_a_mixin_cannot_let_a_block_run_without_its_lock(hosts):
+    class Traced:
+        def __enter__(self): ...
 
         def __exit__(self, *_): ...
 
-    with pytest.raises(AttributeError), object.__new__(Subclass):
-        pass
+    class TracedLock(aio.Lock, Traced): ...
+
+    with pytest.raises(TypeError, match="requires `async with`"), TracedLock(aio.LazyClient(hosts), "/lock"):
+        pytest.fail("the block has run")
 
 
 def test_a_callback_as_watch_is_rejected_in_async_code(run_async):

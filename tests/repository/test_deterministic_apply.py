@@ -71,9 +71,6 @@ REASONS: dict[str, dict[tuple[str, str], str]] = {
         ("read_header", "repr"): MESSAGE,
     },
     "coord.state.name_lists": {("_pack_piece", "set"): INTEGERS},
-    "coord.state.tree": {
-        ("BUILT_IN", "set"): "the set is only searched or sorted",
-    },
     "coord.state.writes": {
         ("_create_siblings", "isalnum"): (
             "it matters only above U+FFFF, and the receiving member refuses such names; "
@@ -88,6 +85,7 @@ REASONS: dict[str, dict[tuple[str, str], str]] = {
         ("requests_of", "set"): LOOKUPS,
     },
     "coord.wire.paths": {
+        ("BUILT_IN", "set"): "the set is only searched or sorted",
         ("is_valid_name", "isprintable"): ASCII_ONLY,
         ("validation_error", "repr"): MESSAGE,
     },

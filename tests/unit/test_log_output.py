@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pty
 import socket
+import time
 import tracemalloc
 import tty
 from concurrent.futures import ThreadPoolExecutor
@@ -134,6 +135,20 @@ def test_a_pipe_without_a_reader_does_not_delay_the_exit() -> None:
     output = queued(writing)
     output.write(b"line\n")
     assert not output.finish()
+    os.close(writing)
+
+
+def test_a_blocked_reader_delays_the_exit_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    reading, writing = os.pipe()
+    output = queued(writing)
+    output.write(b"x" * (CAPACITY - 1) + b"\n")  # more than the pipe holds
+    monkeypatch.setattr(log_output, "EXIT_STALL_SECONDS", 0.01)
+    assert not output.finish()
+    monkeypatch.setattr(log_output, "EXIT_STALL_SECONDS", 10.0)
+    began = time.monotonic()
+    assert not output.finish()
+    assert time.monotonic() - began < 10
+    os.close(reading)
     os.close(writing)
 
 

@@ -12,7 +12,7 @@ import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from itertools import accumulate, pairwise
+from itertools import pairwise
 
 import trio
 
@@ -33,7 +33,7 @@ from coord.recipes.rates.calls import (
 )
 from coord.recipes.rates.permit_log import CONFLICTS, LogView
 from coord.recipes.rates.selection import Selection
-from coord.recipes.rates.tickets import OwnTicket, Ticket, read_tickets, under_limit
+from coord.recipes.rates.tickets import OwnTicket, Ticket, read_tickets, under_limit, usable_from
 
 
 class Round:
@@ -266,9 +266,9 @@ class Round:
     def _note_usable_tickets(self, limiter: Limiter, free: int) -> None:
         earlier = limiter.deadlines
         limiter.deadlines = {}
-        for position, ticket in enumerate(self._tickets[limiter]):
-            free -= ticket.permits
-            if free >= 0 or ticket.is_turn:
+        tickets = self._tickets[limiter]
+        for position, (ticket, needed) in enumerate(zip(tickets, usable_from(tickets), strict=True)):
+            if free >= needed or ticket.is_turn:
                 delay = ticket.patience + (0 if ticket.is_turn else position * STAGGER_SECONDS)
                 deadline = trio.current_time() + delay
                 limiter.deadlines[ticket.path] = min(deadline, earlier.get(ticket.path, deadline))
@@ -277,7 +277,7 @@ class Round:
         """Wake up when one more ticket is usable, or when a usable one can be deleted."""
         view = self._views[limiter]
         ahead = selection.ahead_of(call, limiter)
-        totals = accumulate([*(ticket.permits for ticket in ahead), call.permits[limiter]])
+        totals = [*usable_from(ahead), sum(ticket.reserved for ticket in ahead) + call.permits[limiter]]
         needed = next((total for total in totals if total > selection.free[limiter]), None)
         expiry = trio.current_time() + limiter.log.seconds_until_free(view, needed) if needed else math.inf
         deadline = min((limiter.deadlines.get(ticket.path, math.inf) for ticket in ahead), default=math.inf)

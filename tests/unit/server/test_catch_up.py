@@ -1,4 +1,4 @@
-"""A follower applies and frees its leader's history while it receives it, and reads only a little ahead."""
+"""A follower without ample memory applies and frees its leader's history while it receives it."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ import trio
 import coord
 from coord.config import Config, Member
 from coord.server.server import READ_AHEAD_SHARE, Server
+from coord.zab.following import Following
 from tests.support.memory_limits import MIB, LimitedMemory
 from tests.support.servers import HOST, free_port, free_ports
-from tests.support.waiting import until
+from tests.support.waiting import WAIT_SECONDS, until
 
 pytestmark = pytest.mark.slow
 
@@ -73,4 +74,21 @@ async def test_with_ample_memory_a_member_is_synchronized_before_it_has_applied_
             _, observer = await return_after_writes(nursery, tmp_path, LIMIT // 3, pauses)
             await until(lambda: observer.peer.has_live_leader)
             assert observer.machine.zxid == 0
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(("own_use", "applies_early"), [(LIMIT // 3, False), (LIMIT // 2, True)])
+async def test_only_a_member_without_ample_memory_applies_while_it_receives(tmp_path, own_use, applies_early):
+    """Applying would delay the moment at which the member can complete a quorum."""
+    async with trio.open_nursery() as nursery:
+        with ExitStack() as pauses:
+            _, observer = await return_after_writes(nursery, tmp_path, own_use, pauses)
+        applied = 0
+        with trio.fail_after(WAIT_SECONDS):
+            while not (isinstance(observer.peer.role, Following) and observer.peer.role.synchronized):
+                applied = observer.machine.zxid
+                await trio.lowlevel.checkpoint()
+        assert bool(applied) == applies_early
+        await until(lambda: observer.serving)
+        assert observer.machine.tree.nodes["/"].version == MISSED
         nursery.cancel_scope.cancel()

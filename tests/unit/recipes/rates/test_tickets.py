@@ -18,6 +18,7 @@ from recipes import MultiRateLimiter, RateLimited, RateLimiter
 from tests.support.ensemble.lag import lagging_for
 from tests.support.forwarding import HOST, listen
 from tests.support.latency import distant_clients, forward_with_delay
+from tests.support.waiting import until
 from tests.unit.recipes.faults import open_world
 from tests.unit.recipes.rates.logs import PATH, is_granted, seconds_of, waiters
 
@@ -271,9 +272,7 @@ async def test_younger_calls_do_not_overtake_the_line_of_a_distant_client(world,
             nursery.start_soon(take, "distant", limiter(zk, 20, 2))
         await trio.sleep(1.5)
         nursery.start_soon(keep_busy, partial(take, "near", limiter(world.zk, 20, 2), wait), 0.05)
-        with trio.fail_after(60):
-            while len(served) < 61:
-                await trio.sleep(0.1)
+        await until(lambda: len(served) > 60)
         nursery.cancel_scope.cancel()
     assert served[:61] == ["distant"] * 60 + ["near"]
 

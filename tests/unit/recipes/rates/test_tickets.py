@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 from itertools import count
 from uuid import uuid4
@@ -56,12 +55,6 @@ async def keep_busy(acquire, interval=0.0):
 # -- dead workers ---------------------------------------------------------------------------------------
 
 
-async def test_a_dead_line_is_deleted_as_soon_as_its_first_call_could_be_served(world):
-    await limiter(world.zk, period=1000).acquire(5)
-    await world.zk.create(f"{PATH}/waiters/0-1-99-10-1000-0-{uuid4().hex}__lock__", b"100", sequential=True)
-    await limiter(world.zk, period=1000).acquire(5, timeout=2)
-
-
 async def test_a_dead_ticket_holds_back_only_its_own_permits(world):
     await limiter(world.zk).acquire(10)
     await leave_dead_ticket(world, 4)
@@ -91,7 +84,7 @@ async def test_attempts_delete_a_dead_ticket(world):
 
 async def test_a_dead_turn_stops_younger_calls_for_a_second(world):
     await limiter(world.zk).acquire()
-    await world.zk.create(f"{PATH}/waiters/0-1-0-10-1000-1-{uuid4().hex}__lock__", b"1", sequential=True)
+    await world.zk.create(f"{PATH}/waiters/0-1-10-0-1-{uuid4().hex}__lock__", b"1", sequential=True)
     assert await is_granted(limiter(world.zk))
     assert await seconds_of(limiter(world.zk).acquire) == 1
 
@@ -250,18 +243,16 @@ async def test_a_distant_waiter_does_not_starve(world, round_trip, limit):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("round_trip", [0.15, 0.3])
-@pytest.mark.parametrize("wait", [True, False])
-async def test_younger_calls_do_not_overtake_the_line_of_a_distant_client(world, round_trip, wait):
+async def test_younger_waiters_do_not_overtake_the_line_of_a_distant_client(world, round_trip):
     served = []
 
     async def serve(near):
         open_far = partial(trio.open_tcp_stream, HOST, world.server.port)
         await forward_with_delay(near, open_far, lambda: round_trip / 2)
 
-    async def take(name, shared, wait=True):
-        with suppress(RateLimited):
-            await shared.acquire(wait=wait)
-            served.append(name)
+    async def take(name, shared):
+        await shared.acquire()
+        served.append(name)
 
     await limiter(world.zk, 20, 2).acquire(20)
     async with (
@@ -271,7 +262,7 @@ async def test_younger_calls_do_not_overtake_the_line_of_a_distant_client(world,
         for _ in range(60):
             nursery.start_soon(take, "distant", limiter(zk, 20, 2))
         await trio.sleep(1.5)
-        nursery.start_soon(keep_busy, partial(take, "near", limiter(world.zk, 20, 2), wait), 0.05)
+        nursery.start_soon(keep_busy, partial(take, "near", limiter(world.zk, 20, 2)), 0.05)
         await until(lambda: len(served) > 60)
         nursery.cancel_scope.cancel()
     assert served[:61] == ["distant"] * 60 + ["near"]

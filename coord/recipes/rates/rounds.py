@@ -22,6 +22,7 @@ from coord.client.conflict_backoff import ConflictBackoff, pause_before_error
 from coord.client.retry import is_transient
 from coord.recipes.errors import RateLimited
 from coord.recipes.rates.calls import (
+    STAGGER_SECONDS,
     Chance,
     Changes,
     EntryIds,
@@ -32,7 +33,7 @@ from coord.recipes.rates.calls import (
 )
 from coord.recipes.rates.permit_log import CONFLICTS, LogView
 from coord.recipes.rates.selection import Selection
-from coord.recipes.rates.tickets import OwnTicket, Ticket, read_tickets, stagger_behind, under_limit
+from coord.recipes.rates.tickets import OwnTicket, Ticket, read_tickets, under_limit
 
 
 class Round:
@@ -265,14 +266,12 @@ class Round:
     def _note_usable_tickets(self, limiter: Limiter, free: int) -> None:
         earlier = limiter.deadlines
         limiter.deadlines = {}
-        stagger = 0.0
-        for ticket in self._tickets[limiter]:
+        for position, ticket in enumerate(self._tickets[limiter]):
             free -= ticket.permits
             if free >= 0 or ticket.is_turn:
-                delay = ticket.patience + (0 if ticket.is_turn else stagger)
+                delay = ticket.patience + (0 if ticket.is_turn else position * STAGGER_SECONDS)
                 deadline = trio.current_time() + delay
                 limiter.deadlines[ticket.path] = min(deadline, earlier.get(ticket.path, deadline))
-            stagger += stagger_behind([ticket])
 
     def _chance(self, limiter: Limiter, call: PendingCall, selection: Selection) -> Chance:
         """Wake up when one more ticket is usable, or when a usable one can be deleted."""
@@ -282,7 +281,7 @@ class Round:
         needed = next((total for total in totals if total > selection.free[limiter]), None)
         expiry = trio.current_time() + limiter.log.seconds_until_free(view, needed) if needed else math.inf
         deadline = min((limiter.deadlines.get(ticket.path, math.inf) for ticket in ahead), default=math.inf)
-        return Chance(expiry, view.version, ahead, deadline)
+        return Chance(expiry, view.version, [ticket.path for ticket in ahead], deadline)
 
     def _refusal(self, call: PendingCall, reserved: Mapping[Limiter, int]) -> RateLimited:
         waits = {

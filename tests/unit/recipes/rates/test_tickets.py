@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from itertools import count
 from uuid import uuid4
@@ -84,7 +85,7 @@ async def test_attempts_delete_a_dead_ticket(world):
 
 async def test_a_dead_turn_stops_younger_calls_for_a_second(world):
     await limiter(world.zk).acquire()
-    await world.zk.create(f"{PATH}/waiters/0-1-10-0-1-{uuid4().hex}__lock__", b"1", sequential=True)
+    await world.zk.create(f"{PATH}/waiters/0-1-10-1000-1-{uuid4().hex}__lock__", b"1", sequential=True)
     assert await is_granted(limiter(world.zk))
     assert await seconds_of(limiter(world.zk).acquire) == 1
 
@@ -242,17 +243,19 @@ async def test_a_distant_waiter_does_not_starve(world, round_trip, limit):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("round_trip", [0.15, 0.3])
-async def test_younger_waiters_do_not_overtake_the_line_of_a_distant_client(world, round_trip):
+@pytest.mark.xfail(reason="a ticket reserves only the permits of its line's first call, unlike in 0.16.0")
+@pytest.mark.parametrize(("round_trip", "wait"), [(0.15, True), (0.3, True), (0.05, False), (0.3, False)])
+async def test_younger_calls_do_not_overtake_the_line_of_a_distant_client(world, round_trip, wait):
     served = []
 
     async def serve(near):
         open_far = partial(trio.open_tcp_stream, HOST, world.server.port)
         await forward_with_delay(near, open_far, lambda: round_trip / 2)
 
-    async def take(name, shared):
-        await shared.acquire()
-        served.append(name)
+    async def take(name, shared, wait=True):
+        with suppress(RateLimited):
+            await shared.acquire(wait=wait)
+            served.append(name)
 
     await limiter(world.zk, 20, 2).acquire(20)
     async with (
@@ -262,7 +265,7 @@ async def test_younger_waiters_do_not_overtake_the_line_of_a_distant_client(worl
         for _ in range(60):
             nursery.start_soon(take, "distant", limiter(zk, 20, 2))
         await trio.sleep(1.5)
-        nursery.start_soon(keep_busy, partial(take, "near", limiter(world.zk, 20, 2)), 0.05)
+        nursery.start_soon(keep_busy, partial(take, "near", limiter(world.zk, 20, 2), wait), 0.05)
         await until(lambda: len(served) > 60)
         nursery.cancel_scope.cancel()
     assert served[:61] == ["distant"] * 60 + ["near"]

@@ -5,4 +5,4 @@ Increase the version with every new feature level (the semantics of log entries)
 builds with the same version can read each other's data.
 """
 
-__version__ = "0.17.0"
+__version__ = "0.17.0.dev1"

@@ -29,7 +29,6 @@ FEATURE_LEVELS = {
     "0.14.0": 8,
     "0.15.0": 8,
     "0.16.0": 9,
-    "0.17.0": 9,
 }
 """The highest feature level of each released version."""
 

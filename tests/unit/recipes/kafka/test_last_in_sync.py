@@ -171,6 +171,8 @@ async def test_a_recovery_drops_the_entries_of_a_state_that_it_does_not_change(z
 
 FOLLOWERS = tuple(range(INT_MAX - 140, INT_MAX))
 KEYS = [TopicPartition("orders", number) for number in range(500)]
+in_real_time = pytest.mark.trio(run=trio.run)
+"""These transfers fill the sockets' buffers. A virtual clock would jump meanwhile, and cause a reconnect."""
 
 
 async def store_wide_topic(zk, caplog):
@@ -187,6 +189,7 @@ async def assert_written_without_a_reconnect(zk, caplog):
 
 
 @pytest.mark.slow
+@in_real_time
 async def test_the_controllers_batches_of_degraded_partitions_fit(zk, caplog):
     async with broker(zk, 1):
         await store_wide_topic(zk, caplog)
@@ -195,6 +198,7 @@ async def test_the_controllers_batches_of_degraded_partitions_fit(zk, caplog):
 
 
 @pytest.mark.slow
+@in_real_time
 async def test_a_leaders_batches_of_degraded_partitions_fit(zk, caplog):
     async with leading(zk) as leader:
         await zk.ensure_path(ISR_CHANGES)
@@ -207,6 +211,7 @@ async def test_a_leaders_batches_of_degraded_partitions_fit(zk, caplog):
 
 
 @pytest.mark.slow
+@in_real_time
 async def test_cancelled_moves_of_degraded_partitions_fit_beside_a_large_record(zk, caplog):
     async with broker(zk, 1):
         await store_wide_topic(zk, caplog)

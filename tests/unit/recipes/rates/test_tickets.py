@@ -243,7 +243,7 @@ async def test_a_distant_waiter_does_not_starve(world, round_trip, limit):
 
 
 @pytest.mark.slow
-@pytest.mark.xfail(reason="a ticket reserves only the permits of its line's first call, unlike in 0.16.0")
+@pytest.mark.xfail(strict=True, reason="unfixed regression since 0.16.0: a ticket protects only one call")
 @pytest.mark.parametrize(("round_trip", "wait"), [(0.15, True), (0.3, True), (0.05, False), (0.3, False)])
 async def test_younger_calls_do_not_overtake_the_line_of_a_distant_client(world, round_trip, wait):
     served = []
